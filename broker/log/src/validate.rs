@@ -99,6 +99,7 @@ pub(crate) fn validate(
     options: &AppendOptions,
     config: &LogConfig,
     budget: &mut DecompressionBudget,
+    copy: Option<&mut Vec<u8>>,
 ) -> Result<ValidatedBatch, LogError> {
     batch.validate()?;
     check_size(&batch, config)?;
@@ -108,7 +109,7 @@ pub(crate) fn validate(
 
     let is_compressed = batch.header.attributes.compression()? != Compression::None;
     let mut decompressed = (is_compressed && changes_codec(&batch.header, config)).then(Vec::new);
-    let findings = read_records(&batch, options.now_ms, config, budget, decompressed.as_mut())?;
+    let findings = read_records(&batch, options.now_ms, config, budget, decompressed.as_mut().or(copy))?;
     // As in Kafka, only `max.message.bytes` limits uncompressed records.
     if let Some(bytes_max) = config.message.decompressed_record_max_bytes
         && is_compressed

@@ -341,8 +341,9 @@ impl Partition {
         &self,
         batch: Batch,
         budget: &mut DecompressionBudget,
+        copy: Option<&mut Vec<u8>>,
     ) -> Result<ValidatedBatch, LogError> {
-        self.log.validate_within(batch, &validation_options(AppendOrigin::Client), budget)
+        self.log.validate_within(batch, &validation_options(AppendOrigin::Client), budget, copy)
     }
 
     /// As [`Partition::append_verified`], with the header that the client has sent and the result of [`Partition::validate`]. As

@@ -68,12 +68,13 @@ impl Log {
         budget_bytes: &mut usize,
     ) -> Result<ValidatedBatch, LogError> {
         let mut budget = DecompressionBudget::new(*budget_bytes, *budget_bytes);
-        let validated = self.validate_within(batch, options, &mut budget);
+        let validated = self.validate_within(batch, options, &mut budget, None);
         *budget_bytes = budget.total_bytes;
         validated
     }
 
-    /// As [`Log::validate`], with separate budgets for time and memory.
+    /// As [`Log::validate`], with separate budgets for time and memory. `copy` receives the decompressed records of a
+    /// compressed batch, unless the topic changes its codec.
     ///
     /// # Errors
     /// As [`Log::validate`].
@@ -82,8 +83,9 @@ impl Log {
         batch: Batch,
         options: &AppendOptions,
         budget: &mut DecompressionBudget,
+        copy: Option<&mut Vec<u8>>,
     ) -> Result<ValidatedBatch, LogError> {
-        validate::validate(batch, options, &self.config(), budget)
+        validate::validate(batch, options, &self.config(), budget, copy)
     }
 
     /// Appends a batch at the end of the log, in `options.leader_epoch`.

@@ -17,7 +17,7 @@ fn within_budget(
     config: &LogConfig,
     budget: &mut DecompressionBudget,
 ) -> Result<ValidatedBatch, LogError> {
-    validate(Batch::parse(bytes)?, &CLIENT, config, budget)
+    validate(Batch::parse(bytes)?, &CLIENT, config, budget, None)
 }
 
 fn batch_of(options: BatchOptions, records: &[(i64, Option<&str>)]) -> Bytes {
@@ -62,8 +62,14 @@ fn invalid_headers_of_clients_are_rejected() {
     }
     let control = with_header(|header| header.attributes = header.attributes.with_control(true));
     let coordinator = AppendOptions { origin: AppendOrigin::Coordinator, ..CLIENT };
-    validate(Batch::parse(&control).unwrap(), &coordinator, &config, &mut DecompressionBudget::new(0, 0))
-        .unwrap();
+    validate(
+        Batch::parse(&control).unwrap(),
+        &coordinator,
+        &config,
+        &mut DecompressionBudget::new(0, 0),
+        None,
+    )
+    .unwrap();
     let mut corrupt = good().to_vec();
     corrupt[80] ^= 1;
     assert!(matches!(validated(&corrupt.into(), &config), Err(LogError::CorruptMessage(_))));

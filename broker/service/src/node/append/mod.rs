@@ -136,6 +136,8 @@ struct PartitionAppend {
     unchecked: Option<Validation>,
     /// Set if the records were read before the append. Boxed, because a request can have very many partitions.
     validated: Option<Box<Result<ValidatedBatch, LogError>>>,
+    /// Set if the decompressed records are kept for the checks of their schemas.
+    decompressed: Option<Box<decompression::Kept>>,
 }
 
 impl PartitionAppend {
@@ -182,7 +184,7 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     }
 
     let needs_check = metadata.has_validation() && validation::start(schemas, &metadata.load(), &mut topics);
-    let needs_decoding = decompression::start(&mut topics, &principal.connection);
+    let needs_decoding = decompression::start(&mut topics, pools, &principal.connection);
     let verification = transaction.and_then(|(transactional_id, producer)| {
         let protocol = Protocol::of_produce(version);
         start_verification(&mut topics, protocol).then(|| Verification {
@@ -299,7 +301,15 @@ fn validate_request(
             };
             let found = allowed.map_err(Failure::from).and_then(|()| find(topic_ref, index));
             let input = found.and_then(|partition| Ok((partition, records?)));
-            PartitionAppend { index, sequence, input, guard: None, unchecked: None, validated: None }
+            PartitionAppend {
+                index,
+                sequence,
+                input,
+                guard: None,
+                unchecked: None,
+                validated: None,
+                decompressed: None,
+            }
         });
         let partitions = appends.collect();
         topics.push(TopicAppends { name, id, partitions });

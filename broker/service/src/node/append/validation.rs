@@ -7,11 +7,12 @@ use millrace_metadata::config::{SchemaCheck, Validation};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::{Batch, Compression, RecordRef};
+use millrace_protocol::records::{Batch, Body, Compression, RecordRef};
 use millrace_runtime::blocking::CpuPool;
 use millrace_schemas::{KEY_HEADER, Registry, SubjectCheck, VALUE_HEADER};
 use tokio::time::{Instant, timeout_at};
 
+use super::decompression::Kept;
 use super::{Appender, PartitionAppend, Records, TopicAppends};
 use crate::registry::Schemas;
 
@@ -36,7 +37,7 @@ pub(super) fn start(schemas: &Schemas, image: &ClusterImage, topics: &mut [Topic
             && matches!(records, Records::Batch(it) if it.header.attributes.compression() == Ok(Compression::None));
         let registry = registry.get_or_insert_with(|| schemas.if_recent()).as_ref().filter(|_| is_quick);
         if registry.is_none_or(|registry| {
-            check(registry, partition.topic(), records, validation, &mut 0, None).is_err()
+            check(registry, partition.topic(), records, None, validation, &mut 0, None).is_err()
         }) {
             (append.unchecked, is_needed) = (Some(validation), true);
         }
@@ -61,7 +62,16 @@ pub(super) async fn finish(
                     continue;
                 };
                 let deadline = reads_contents(validation).then_some(deadline);
-                match check(&registry, partition.topic(), records, validation, &mut budget, deadline) {
+                let kept = append.decompressed.take();
+                match check(
+                    &registry,
+                    partition.topic(),
+                    records,
+                    kept.as_deref(),
+                    validation,
+                    &mut budget,
+                    deadline,
+                ) {
                     Ok(()) => append.unchecked = None,
                     Err(failure) if is_newest || failure.code == ErrorCode::REQUEST_TIMED_OUT => {
                         append.input = Err(failure)
@@ -108,7 +118,7 @@ impl Appender {
         let registry = self.schemas.catch_up(Instant::now() + REGISTRY_WAIT_MAX).await?.registry;
         let run = move || {
             let (mut budget, deadline) = (batch.bytes.len(), std::time::Instant::now() + CHECK_TIME_MAX);
-            check(&registry, &topic, &Records::Batch(batch), validation, &mut budget, Some(deadline))
+            check(&registry, &topic, &Records::Batch(batch), None, validation, &mut budget, Some(deadline))
         };
         self.schemas.checkers.run(run).await
     }
@@ -125,6 +135,7 @@ fn check(
     registry: &Registry,
     topic: &str,
     records: &Records,
+    kept: Option<&Kept>,
     validation: Validation,
     decompression_budget: &mut usize,
     deadline: Option<std::time::Instant>,
@@ -132,9 +143,12 @@ fn check(
     let damaged = |error| Failure::from_records(&error);
     // Message sets have been converted, unless they are empty.
     let (Records::Batch(batch) | Records::Conditional(batch)) = records else { return Ok(()) };
-    let body = batch
-        .body(*decompression_budget)
-        .map_err(|error| damaged(batch.check_crc().err().unwrap_or(error)))?;
+    let body = match kept.filter(|kept| kept.records.len() <= *decompression_budget) {
+        Some(kept) => Body { header: batch.header, data: kept.records.clone() },
+        None => batch
+            .body(*decompression_budget)
+            .map_err(|error| damaged(batch.check_crc().err().unwrap_or(error)))?,
+    };
     *decompression_budget = decompression_budget.saturating_sub(body.data.len());
     let part = |name, header, check| {
         let subject = SubjectCheck::new(registry, [topic, "-", name].concat());
