@@ -57,6 +57,7 @@ pub struct ConnectionState {
 
 impl ConnectionState {
     /// See [`millrace_network::Handler::take_mute`]. A transport that calls this must obey it, to keep appends in order.
+    /// Without this call, an append that needs another thread is not pipelined, which keeps the order too.
     pub fn take_mute(&self) -> Option<Mute> {
         let new_throttle = self.quotas.take_mute();
         if !self.turn.take_end() && new_throttle.is_none() {
