@@ -31,8 +31,8 @@ pub use files::FilePool;
 pub use identity::MetaProperties;
 pub use latest::Latest;
 pub use log::{
-    AppendInfo, CleanableRange, CompactionPause, CompactionResult, FileRange, Log, OffsetAndTimestamp,
-    OpenLog, ReadRequest, RemoteRange, Repair, ScanProgress, epoch_span,
+    AppendInfo, CleanableRange, CompactionPause, CompactionResult, Copied, FileRange, Log,
+    OffsetAndTimestamp, OpenLog, ReadRequest, RemoteRange, Repair, ScanProgress, epoch_span,
 };
 pub use manager::{
     CheckedDirs, Intervals, LogDir, LogManager, LogMove, LogSpec, ManagerConfig, MoveError, MoveStep,

@@ -7,6 +7,7 @@
 mod append;
 mod checksums;
 mod compact;
+mod copies;
 mod damage;
 mod duplicates;
 mod flush;
@@ -28,6 +29,7 @@ mod view;
 
 pub use append::AppendInfo;
 pub use compact::{CleanableRange, CompactionPause, CompactionResult};
+pub use copies::Copied;
 pub use damage::ScanProgress;
 pub(crate) use future::{FutureLog, rename_durably};
 pub use open::OpenLog;

@@ -22,6 +22,14 @@ impl Failure {
         Self { code, message: Some(message.into()), records: Vec::new() }
     }
 
+    /// The refusal of a producer by a mirror.
+    pub fn read_only_mirror(topic: &str) -> Self {
+        let message = format!(
+            "The topic {topic} is a read-only mirror. Write to its source until `millrace mirror promote` makes it writable."
+        );
+        Self::new(ErrorCode::POLICY_VIOLATION, message)
+    }
+
     /// Whether a read has failed only because its records have not arrived from the object store yet.
     pub fn is_pending(&self) -> bool {
         self.code == ErrorCode::REQUEST_TIMED_OUT

@@ -32,8 +32,8 @@ pub use metrics::{PartitionMetrics, TopicMetrics};
 pub use millrace_log::OpenTransaction;
 pub(crate) use partition::FetchOutcome;
 pub use partition::{
-    AppendResult, FetchIsolation, FoundBatch, HeadersRequest, Leadership, OffsetAndEpoch, Partition,
-    Throttled,
+    AppendResult, FetchIsolation, FoundBatch, HeadersRequest, Leadership, MirrorProgress, OffsetAndEpoch,
+    Partition, Throttled,
 };
 pub(crate) use table::FetchRegistration;
 pub use table::{Partitions, Replica, TopicRef};

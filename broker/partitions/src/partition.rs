@@ -29,6 +29,7 @@ use super::waiters::Waiters;
 use crate::metrics::TopicMetrics;
 
 mod damage;
+mod mirror;
 mod overtaking;
 mod queues;
 mod remote;
@@ -42,6 +43,8 @@ mod transactions;
 pub use millrace_replication::leader::OffsetAndEpoch;
 
 use self::damage::Health;
+use self::mirror::Mirror;
+pub use self::mirror::MirrorProgress;
 use self::overtaking::OvertakingBatches;
 pub use self::queues::{FoundBatch, HeadersRequest};
 pub(crate) use self::replicas::FetchOutcome;
@@ -133,6 +136,7 @@ pub struct Partition {
     /// Consumers that wait for the high watermark.
     waiters: Waiters,
     health: Health,
+    mirror: Mirror,
     streams_guard: Mutex<Option<Box<StreamsGuard>>>,
     metrics: Arc<TopicMetrics>,
     scheduled_log: Arc<ScheduledLog>,
@@ -160,6 +164,7 @@ impl Partition {
             scheduled_log: ScheduledLog::new(Arc::clone(&log)),
             flushes,
             health: Health::of(&log),
+            mirror: Mirror::default(),
             streams_guard: Mutex::new(None),
             waiters: Waiters::new(Arc::clone(&log)),
             log,
@@ -394,6 +399,9 @@ impl Partition {
         {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
         }
+        if self.is_mirror() {
+            return Err(Failure::read_only_mirror(self.topic()));
+        }
         let is_new_leader =
             || steady_ms() < self.elected_at_ms.load(Ordering::Acquire).saturating_add(IN_FLIGHT_MAX_MS);
         if leadership.is_replicated
@@ -419,6 +427,17 @@ impl Partition {
 
     /// Tells followers and consumers about an append. The caller holds the lock of `leadership`.
     fn appended(&self, leadership: &Leadership, info: &AppendInfo, bytes: usize) -> AppendResult {
+        self.appended_records(leadership, info, info.last_offset + 1 - info.base_offset, bytes)
+    }
+
+    /// As [`Partition::appended`], for batches that can have fewer records than offsets.
+    fn appended_records(
+        &self,
+        leadership: &Leadership,
+        info: &AppendInfo,
+        records: i64,
+        bytes: usize,
+    ) -> AppendResult {
         let end = OffsetAndEpoch { offset: info.last_offset + 1, epoch: leadership.leader_epoch };
         if !info.duplicate {
             if leadership.is_replicated {
@@ -427,7 +446,7 @@ impl Partition {
                 self.advance_high_watermark(end.offset, bytes);
             }
             self.flushes.schedule(&self.scheduled_log, info.flush_within_ms);
-            self.metrics.observe_append(end.offset - info.base_offset, bytes);
+            self.metrics.observe_append(records, bytes);
         }
         // This includes a duplicate, whose first append may have been before a restart.
         if info.needs_flush {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use imbl::{HashMap, HashSet, OrdMap};
 use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, Replication, TopicPartition};
-use millrace_metadata::config::Hold;
+use millrace_metadata::config::{Hold, MirrorPhase};
 use millrace_metadata::controller::SKIPPED_EPOCHS;
 use millrace_metadata::image::TopicsImage;
 use millrace_protocol::{ErrorCode, Uuid};
@@ -103,7 +103,7 @@ impl Replica {
     }
 
     /// Applies the settings and the leadership. Returns whether a new leader epoch has begun.
-    fn apply_to(&self, partition: &Partition) -> bool {
+    fn apply_to(&self, partition: &Partition, mirror: Option<MirrorPhase>) -> bool {
         // These epochs tell a restored partition also after its pause and a restart.
         if self.leadership.leader_epoch >= SKIPPED_EPOCHS {
             partition.log().await_cleaning(self.leadership.leader_epoch - SKIPPED_EPOCHS);
@@ -114,7 +114,14 @@ impl Replica {
         // Raise the minimum before the leadership changes, and lower it afterwards: a replaced leader must not commit more records.
         partition.raise_min_insync_replicas(self.min_insync_replicas);
         let has_new_leader = partition.leadership().leader_id != self.leadership.leader_id;
+
+        // A new leader must not accept copies in an outdated phase, and a replaced one must not confirm a seal.
+        if self.leadership.is_leader {
+            partition.set_mirror_phase(mirror);
+        }
         let has_new_epoch = partition.apply_leadership(self.leadership, &self.state);
+        partition.set_mirror_phase(mirror);
+
         if has_new_epoch && self.leadership.is_leader {
             partition.log().set_incomplete(false);
         } else if has_new_leader && !self.is_in_sync {
@@ -122,6 +129,9 @@ impl Replica {
             partition.health().await_check(partition.log());
         }
         partition.set_min_insync_replicas(self.min_insync_replicas);
+        if mirror == Some(MirrorPhase::Promoted) {
+            partition.finish_promotion();
+        }
         has_new_epoch
     }
 }
@@ -199,6 +209,7 @@ pub struct Partitions {
     clock: ClusterClock,
     holds: Holds,
     released: Holds,
+    mirrors: Mutex<OrdMap<Uuid, MirrorPhase>>,
     remote_cache: Arc<RemoteCache>,
 }
 
@@ -234,6 +245,7 @@ impl Partitions {
             clock: ClusterClock::default(),
             holds: Holds::default(),
             released: Holds::default(),
+            mirrors: Mutex::default(),
             remote_cache: Arc::default(),
         })
     }
@@ -355,6 +367,18 @@ impl Partitions {
                 partition.waiters().wake_all();
             }
         }
+    }
+
+    /// Sets the phase that the partitions of a topic get from [`Partitions::apply`].
+    pub fn set_mirror_phase(&self, topic_id: Uuid, phase: Option<MirrorPhase>) {
+        match phase {
+            Some(phase) => self.mirrors.lock().insert(topic_id, phase),
+            None => self.mirrors.lock().remove(&topic_id),
+        };
+    }
+
+    fn mirror_phase(&self, replica: &Replica) -> Option<MirrorPhase> {
+        self.mirrors.lock().get(&replica.topic_id).copied()
     }
 
     /// The objects that readers of tiered partitions need.
@@ -527,7 +551,7 @@ impl Partitions {
                 new.push(replica);
                 continue;
             };
-            has_new_epochs |= replica.apply_to(partition);
+            has_new_epochs |= replica.apply_to(partition, self.mirror_phase(replica));
         }
         self.isr_manager.report_health();
         has_new_epochs |= !new.is_empty();
@@ -601,7 +625,7 @@ impl Partitions {
         let remote_cache = Arc::clone(&self.remote_cache);
         let partition =
             Partition::new(replica.topic_id, log, data_dir, metrics, flushes, isr_manager, remote_cache);
-        replica.apply_to(&partition);
+        replica.apply_to(&partition, self.mirror_phase(replica));
         if has_lost_records {
             partition.log().set_incomplete(true);
         }

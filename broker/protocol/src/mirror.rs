@@ -15,6 +15,8 @@ pub const WRONG_END: ErrorCode = ErrorCode::OFFSET_OUT_OF_RANGE;
 pub const WRONG_PHASE: ErrorCode = ErrorCode::INVALID_UPDATE_VERSION;
 /// The longest time that a process may let pass between two appends to a partition. An append can be empty.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The topic with the reports of the processes. A promotion relies on them, so only administrators can write to it.
+pub const REPORTS_TOPIC: &str = "__millrace_mirror";
 
 const MAGIC: u8 = b'M';
 const MAGIC_POSITION: usize = 16;

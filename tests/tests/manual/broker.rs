@@ -139,6 +139,9 @@ fn the_page_of_metrics_is_current() {
     ];
     let secured = Millrace::start_at(plain, &settings.each_ref().map(String::as_str));
     secured.create_partitions("growing", 2, &[("held.partitions", "1:4102444800000")]);
+    let state =
+        r#"{"revision":1,"phase":"copying","source_cluster_id":"a","source_topic_id":"","partitions":1}"#;
+    secured.create_topic("mirrored", &[("mirror.source", "old"), ("mirror.state", state)]);
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
 
     secured.create_topic("full", &[("backlog.max.bytes", "0")]);

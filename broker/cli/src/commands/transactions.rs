@@ -161,6 +161,7 @@ fn state(transaction: &OpenTransaction) -> (&'static str, Tone) {
     match transaction.timeout_ms {
         Some(_) => ("open", Tone::Plain),
         None if transaction.is_hanging => ("hanging", Tone::Bad),
+        None if transaction.is_mirrored() => ("mirrored", Tone::Plain),
         None => ("unknown", Tone::Warn),
     }
 }
@@ -322,6 +323,10 @@ async fn abort_partition(
     }
     match &shown.transactional_id {
         _ if shown.is_hanging => {}
+        _ if shown.is_mirrored() => {
+            return Err(Failure::new(format!("the transaction in {partition} was copied by a mirror"))
+                .hint("end it at the source, or use `millrace mirror promote --force`"));
+        }
         Some(id) if shown.timeout_ms.is_some() => return abort_id(session, id, args.yes, screen).await,
         _ => {
             return Err(unknown().hint("a coordinator does not respond; `millrace cluster health` shows why"));

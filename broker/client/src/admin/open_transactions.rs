@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use millrace_protocol::ErrorCode;
+use millrace_protocol::records::is_retired_producer;
 
 use super::transactions::{ActiveProducer, ListTransactionsOptions, TransactionDescription};
 use super::types::{OffsetSpec, ResultsByKey};
@@ -30,6 +31,14 @@ pub struct OpenTransaction {
     /// All coordinators have responded, and none will end it. A transaction whose id the user may not describe
     /// looks the same, so check its age as well.
     pub is_hanging: bool,
+}
+
+impl OpenTransaction {
+    /// Whether a mirror has copied it, so that a coordinator of another cluster ends it.
+    #[must_use]
+    pub fn is_mirrored(&self) -> bool {
+        self.transactional_id.is_none() && is_retired_producer(self.producer.producer_id)
+    }
 }
 
 impl Admin {
@@ -115,7 +124,7 @@ impl Admin {
                     transaction.timeout_ms = Some(state.timeout_ms);
                 }
                 Some(Err(error)) if error.code() != Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {}
-                _ => transaction.is_hanging = true,
+                _ => transaction.is_hanging = !transaction.is_mirrored(),
             }
         }
         // A coordinator drops a partition after its marker is written. So only a transaction that is still open now hangs.

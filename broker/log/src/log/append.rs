@@ -268,7 +268,7 @@ impl Log {
     }
 
     /// Writes at least one batch, whose offsets are final, and makes the records visible to readers.
-    fn write(
+    pub(super) fn write(
         &self,
         writer: &mut Writer,
         batches: &[ValidatedBatch],

@@ -50,6 +50,7 @@ pub fn own_topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
         .chain(super::validation::VALIDATION)
         .chain([&super::hold::HOLD])
         .chain(super::backlog::BACKLOG)
+        .chain(super::mirror::MIRROR)
 }
 
 /// All broker settings that DescribeConfigs lists, grouped by subject.

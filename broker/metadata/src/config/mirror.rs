@@ -4,12 +4,48 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::def::{ConfigDef, ConfigType, Validator, topic};
 use super::resolve::ConfigMap;
 
 /// The topic setting that names the process of a mirror.
 pub const MIRROR_SOURCE: &str = "mirror.source";
 /// The topic setting whose value is a [`MirrorState`].
 pub const MIRROR_STATE: &str = "mirror.state";
+
+pub(super) static MIRROR: &[ConfigDef] = &[
+    topic(
+        MIRROR_SOURCE,
+        ConfigType::String,
+        "",
+        Validator::Custom {
+            rule: "{name} must have at most 249 letters, digits, dots, underscores and hyphens",
+            check: |value| value.as_str().is_some_and(is_name),
+        },
+        &[],
+        "Millrace only: the name of the mirror that copies this topic from another cluster. `millrace mirror run` sets it. \
+         Remove it from a promoted topic to end the watch for late records. Needs Alter on the cluster.",
+    ),
+    topic(
+        MIRROR_STATE,
+        ConfigType::String,
+        "",
+        Validator::Custom {
+            rule: "{name} must be a state that `millrace mirror` has written",
+            check: |value| value.as_str().is_some_and(is_state),
+        },
+        &[],
+        "Millrace only: the phase of a mirror and the ids of its source. `millrace mirror` sets it, and it stays after the \
+         promotion. Needs Alter on the cluster.",
+    ),
+];
+
+fn is_name(text: &str) -> bool {
+    text.len() <= 249 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+fn is_state(text: &str) -> bool {
+    text.is_empty() || (text.len() <= i16::MAX as usize && MirrorState::parse(text).is_some())
+}
 
 /// Whether a topic setting belongs to a mirror. Only administrators of the cluster change these, and no copy takes them along.
 #[must_use]
@@ -89,6 +125,12 @@ impl MirrorState {
     #[must_use]
     pub fn next(&self) -> Self {
         Self { revision: self.revision.wrapping_add(1), ..self.clone() }
+    }
+
+    /// Whether the schema ids in the copied records belong to another registry than this cluster's.
+    #[must_use]
+    pub fn ignores_schemas(&self) -> bool {
+        self.details.get("ignore_schemas") == Some(&serde_json::Value::Bool(true))
     }
 
     /// Whether producers are refused, which is until the promotion.

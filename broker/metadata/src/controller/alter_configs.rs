@@ -10,13 +10,14 @@ use millrace_security::SecurityProtocol;
 
 use super::backlogs::check_backlog;
 use super::holds::check_hold;
+use super::mirrors::check_mirror;
 use super::tiering::check_tiering;
 use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision};
 use crate::config::{
     BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, DEAD_LETTER_TOPIC, GroupDefaults, GroupKey,
     MIN_INSYNC_REPLICAS, ShareGroupDefaults, UpdateMode, broker_def, check_key_length, classify_broker_key,
-    earliest_topics, group_def, topic_def, validate_topic_configs,
+    earliest_topics, group_def, is_mirror_key, topic_def, validate_topic_configs,
 };
 use crate::image::{ClusterImage, ResourceType};
 use crate::record::MetadataRecord;
@@ -198,14 +199,19 @@ struct Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// Replaces all settings by the given ones.
+    /// Replaces all settings by the given ones. Those of a mirror never change here, so the request needs no right to them.
     fn replace(&self, mut changes: Vec<Change<'a>>) -> Result<Vec<MetadataRecord>, ApiError> {
         let kind = self.resource_type()?;
         // Deletions have no value, so check the values before adding them.
         check_keys(&changes)?;
         let current = self.image.configs.of(kind, self.name);
+        let is_new = |change: &Change<'_>| change.value != current.get(change.key).map(String::as_str);
+        if let Some(change) = changes.iter().find(|change| is_mirror_key(change.key) && is_new(change)) {
+            return Err(invalid_config(format!("AlterConfigs cannot change {}. Leave it out.", change.key)));
+        }
+
         let keys: HashSet<&str> = changes.iter().map(|change| change.key).collect();
-        let removed = current.keys().filter(|key| !keys.contains(key.as_str()));
+        let removed = current.keys().filter(|key| !keys.contains(key.as_str()) && !is_mirror_key(key));
         changes.extend(removed.map(|key| Change { key, operation: Operation::Delete, value: None }));
         self.alter(&changes)
     }
@@ -226,13 +232,14 @@ impl<'a> Resource<'a> {
                 None => next.remove(change.key),
             };
         }
-        let mut feature = None;
+        let mut features = Vec::new();
         match kind {
             ResourceType::Topic => {
                 self.check_topic(&next)?;
                 check_hold(self.image, self.name, &next)?;
                 check_backlog(self.image, self.name, &next)?;
-                feature = check_tiering(self.image, self.name, &next, self.settings)?;
+                features.extend(check_mirror(self.image, self.name, &next)?);
+                features.extend(check_tiering(self.image, self.name, &next, self.settings)?);
             }
             ResourceType::Group => self.check_group(changes, &next)?,
             _ => self.check_broker_values(changes, &next)?,
@@ -249,7 +256,7 @@ impl<'a> Resource<'a> {
                 }
                 .into()
             })
-            .chain(feature)
+            .chain(features)
             .collect())
     }
 

@@ -11,6 +11,7 @@ use millrace_protocol::messages::create_partitions::{
 
 use super::assignment::{new_manual_partition, new_placed_partition, validate_manual};
 use super::holds::check_growth;
+use super::mirrors::check_mirror_growth;
 use super::placement::ReplicaPlacer;
 use super::{ApiError, Decision, PARTITIONS_PER_REQUEST_MAX, too_many_partitions};
 use crate::image::{ClusterImage, PartitionImage, TopicImage, partition_record};
@@ -58,6 +59,7 @@ fn add_partitions(
         .ok_or(ApiError::without_message(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     let additional = additional_partitions(topic, request)?;
     check_growth(image, topic, request.count)?;
+    check_mirror_growth(image, &topic.name, request.count)?;
     // Kafka has this limit for CreateTopics only, and fails with an unexpected error here.
     if records.len().saturating_add(additional) > PARTITIONS_PER_REQUEST_MAX {
         return Err(too_many_partitions());

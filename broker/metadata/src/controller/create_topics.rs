@@ -12,6 +12,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::assignment::{new_manual_partition, new_placed_partition, validate_manual};
 use super::backlogs::check_backlog;
 use super::holds::check_hold;
+use super::mirrors::check_mirror;
 use super::placement::ReplicaPlacer;
 use super::tiering::check_tiering;
 use super::topic_name::validate_topic_name;
@@ -134,14 +135,15 @@ fn create_topic(
     let configs = creation_configs(topic)?;
     check_hold(image, &topic.name, &configs)?;
     check_backlog(image, &topic.name, &configs)?;
-    let feature = check_tiering(image, &topic.name, &configs, settings)?;
+    let mirroring = check_mirror(image, &topic.name, &configs)?;
+    let tiering = check_tiering(image, &topic.name, &configs, settings)?;
     let partitions = if topic.assignments.is_empty() {
         placed_partitions(image, topic, settings, rng)?
     } else {
         manual_partitions(image, topic)?
     };
     let topic_id = Uuid::from_random(rng.u128(..));
-    records.extend(feature);
+    records.extend(mirroring.into_iter().chain(tiering));
     records.push(r::TopicRecord { name: topic.name.clone(), topic_id }.into());
     records.extend(configs.iter().map(|(name, value)| {
         MetadataRecord::from(r::ConfigRecord {

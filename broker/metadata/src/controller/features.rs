@@ -14,9 +14,10 @@ use super::tiering::check_topics_of_kafka;
 use super::{ControllerSettings, Decision};
 use crate::image::{
     CORDONED_DIRS_LEVEL, ClusterImage, ELR_LEVEL, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION,
-    SCHEDULE_VERSION, SCHEDULED_JOBS_TOPIC, SUBNET_ACLS_LEVEL, TIERING_VERSION, UNREGISTER_CONTROLLER_LEVEL,
-    supported_levels,
+    MIRROR_VERSION, SCHEDULE_VERSION, SCHEDULED_JOBS_TOPIC, SUBNET_ACLS_LEVEL, TIERING_VERSION,
+    UNREGISTER_CONTROLLER_LEVEL, supported_levels,
 };
+use crate::record::MetadataRecord;
 
 /// Values of `FeatureUpdateKey::upgrade_type` (Kafka's `FeatureUpdate.UpgradeType`).
 const UPGRADE: i8 = 1;
@@ -68,6 +69,7 @@ pub fn update_features_in(
             .and_then(|()| check_change(update, current, metadata_version))
             .and_then(|()| check_tiered_topics(image, update))
             .and_then(|()| check_scheduled_jobs(image, update))
+            .and_then(|()| check_mirrors(image, update))
             .map_err(|reason| format!("Invalid update version {level} for feature {feature}. {reason}"))
             .and_then(|()| check_records_are_kept(update, current));
         if let Err(reason) = checked {
@@ -191,6 +193,13 @@ fn check_scheduled_jobs(image: &ClusterImage, update: &FeatureUpdateKey) -> Resu
     Ok(())
 }
 
+/// Refuses to let in brokers that would let producers write to a mirror.
+fn check_mirrors(image: &ClusterImage, update: &FeatureUpdateKey) -> Result<(), String> {
+    let ends_mirrors = update.feature == MIRROR_VERSION && update.max_version_level == 0;
+    let mirror = image.configs.mirrors().find(|(name, _)| ends_mirrors && image.configs.is_mirror(name));
+    mirror.map_or(Ok(()), |(name, _)| Err(format!("Promote or delete the mirror {name} first.")))
+}
+
 /// Refuses a level of `metadata.version` whose records lack something that the current ones have.
 fn check_records_are_kept(update: &FeatureUpdateKey, current: i16) -> Result<(), String> {
     let level = update.max_version_level;
@@ -204,4 +213,32 @@ fn check_records_are_kept(update: &FeatureUpdateKey, current: i16) -> Result<(),
         "Refusing to perform the requested downgrade because it might delete metadata information."
     };
     Err(format!("Unsupported {METADATA_VERSION} downgrade from {current} to {level}. {reason}"))
+}
+
+/// The record that turns on a feature of Millrace for the first topic that needs it. `what` names such topics.
+pub(super) fn raise_feature(
+    image: &ClusterImage,
+    name: &str,
+    what: &str,
+) -> Result<Option<MetadataRecord>, String> {
+    if image.feature_level(name) > 0 {
+        return Ok(None);
+    }
+
+    // A node with both roles is checked as a broker.
+    let mut controllers = image.controllers().filter(|node| image.broker(node.controller_id).is_none());
+    if let Some(old) = controllers.find(|node| node.features.iter().all(|feature| feature.name != name)) {
+        return Err(format!(
+            "Controller {} does not support {what}. Upgrade it. If it has left the quorum, set the feature {name} to 1.",
+            old.controller_id
+        ));
+    }
+
+    match image.brokers.values().find(|broker| broker.features.iter().all(|feature| feature.name != name)) {
+        Some(broker) => Err(format!(
+            "Broker {} does not support {what}. Upgrade it to this version of Millrace, or unregister it.",
+            broker.id
+        )),
+        None => Ok(Some(FeatureLevelRecord { name: name.to_owned(), feature_level: 1 }.into())),
+    }
 }

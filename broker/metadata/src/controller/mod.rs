@@ -18,6 +18,7 @@ mod elections;
 mod features;
 mod holds;
 mod liveness;
+mod mirrors;
 mod partition_change;
 mod placement;
 mod producer_ids;

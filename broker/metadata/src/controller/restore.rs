@@ -15,9 +15,10 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::assignment::new_placed_partition;
 use super::counters::{SKIPPED_EPOCHS, SKIPPED_PRODUCER_IDS};
 use super::create_topics::{create_topics, failed};
+use super::mirrors::stop_restored;
 use super::placement::ReplicaPlacer;
 use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX};
-use crate::config::{RESTORE_FROM, RESTORE_SKIP_DAMAGED, topic_def};
+use crate::config::{ConfigMap, RESTORE_FROM, RESTORE_SKIP_DAMAGED, is_mirror_key, topic_def};
 use crate::image::restores::{
     BACKUP, CREATING_TOPICS, DOWNLOADING, FILLING_TOPICS, FINISHED_MS, LOSS, POINT, POINT_MS, RESOURCE,
     RUNNING, SKIPS_DAMAGED, TOPIC, note, resource_of,
@@ -102,9 +103,9 @@ pub fn restore_topics(
         let replicas = intended_replicas(topic).min(usable_brokers(image));
         let mut placer = ReplicaPlacer::new(image, replicas, rng).map_err(cannot_place)?;
         records.push(r::TopicRecord { name: name.to_owned(), topic_id }.into());
-        records.extend(kept_configs(old, name).map(|(key, value)| {
+        records.extend(kept_configs(old, name).into_iter().map(|(key, value)| {
             let (resource_type, resource_name) = (ResourceType::Topic.wire_id(), name.to_owned());
-            let (name, value) = (key.clone(), Some(value.clone()));
+            let (name, value) = (key, Some(value));
             MetadataRecord::from(r::ConfigRecord { resource_type, resource_name, name, value })
         }));
         let source =
@@ -145,10 +146,11 @@ pub fn restore_topic(
     // A topic from Apache Kafka can have settings that no longer exist, and with which no topic can be created.
     let is_inherited =
         |key: &String| topic_def(key).is_some() && requested.configs.iter().all(|config| config.name != *key);
-    let inherited = kept_configs(old, &topic.name).filter(|(key, _)| is_inherited(key));
-    new.configs.extend(
-        inherited.map(|(key, value)| CreatableTopicConfig { name: key.clone(), value: Some(value.clone()) }),
-    );
+    // A copy under another name has no source, and is an ordinary topic.
+    let is_dropped = |key: &str| is_mirror_key(key) && *requested.name != *topic.name;
+    let inherited =
+        kept_configs(old, &topic.name).into_iter().filter(|(key, _)| is_inherited(key) && !is_dropped(key));
+    new.configs.extend(inherited.map(|(name, value)| CreatableTopicConfig { name, value: Some(value) }));
     if new.assignments.is_empty() && new.num_partitions == -1 {
         new.num_partitions = topic.partition_count();
     }
@@ -241,13 +243,13 @@ pub fn usable_brokers(image: &ClusterImage) -> usize {
     image.brokers.values().filter(|broker| broker.is_active() && !image.is_cordoned(broker.id)).count()
 }
 
-/// The settings of a topic, without those that name its old replicas.
-fn kept_configs<'a>(
-    old: &'a ClusterImage,
-    topic: &str,
-) -> impl Iterator<Item = (&'a String, &'a String)> + use<'a> {
-    let all = old.configs.of(ResourceType::Topic, topic).iter();
-    all.filter(|(key, _)| !key.ends_with(".replication.throttled.replicas"))
+/// The settings of a topic, without those that name its old replicas. A mirror is stopped.
+fn kept_configs(old: &ClusterImage, topic: &str) -> ConfigMap {
+    let all = old.configs.of(ResourceType::Topic, topic).clone().into_iter();
+    let mut kept: ConfigMap =
+        all.filter(|(key, _)| !key.ends_with(".replication.throttled.replicas")).collect();
+    stop_restored(&mut kept);
+    kept
 }
 
 fn topic_notes(topic_id: Uuid, source: &TopicRestore) -> Vec<MetadataRecord> {

@@ -2,8 +2,8 @@
 //! take the start of their local log for the start of the partition.
 
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::metadata_records::FeatureLevelRecord;
 
+use super::features::raise_feature;
 use super::{ApiError, ControllerSettings};
 use crate::config::{BACKUP_ENABLE, ConfigLayers, ConfigMap, Tiering, is_disabled};
 use crate::image::{ClusterImage, ResourceType, TIERING_VERSION, is_internal_topic};
@@ -49,25 +49,7 @@ pub(super) fn check_tiering(
     if let Err(reason) = check_topics_of_kafka(image, topic) {
         return refuse(reason);
     }
-    // A node with both roles is checked as a broker.
-    let mut controllers = image.controllers().filter(|it| image.broker(it.controller_id).is_none());
-    if let Some(old) =
-        controllers.find(|it| it.features.iter().all(|feature| feature.name != TIERING_VERSION))
-    {
-        return refuse(format!(
-            "Controller {} does not support tiered topics. Upgrade it. If it has left the quorum, set the feature \
-             {TIERING_VERSION} to 1.",
-            old.controller_id
-        ));
-    }
-    match image.brokers.values().find(|it| it.features.iter().all(|feature| feature.name != TIERING_VERSION))
-    {
-        Some(broker) => refuse(format!(
-            "Broker {} does not support tiered topics. Upgrade it to this version of Millrace, or unregister it.",
-            broker.id
-        )),
-        None => Ok(Some(FeatureLevelRecord { name: TIERING_VERSION.to_owned(), feature_level: 1 }.into())),
-    }
+    raise_feature(image, TIERING_VERSION, "tiered topics").or_else(refuse)
 }
 
 /// Refuses to raise the feature while a topic other than `checked` would become tiered by that, without [`check_tiering`].

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use crate::config::{ConfigLayers, ConfigMap, Validation};
+use crate::config::{ConfigLayers, ConfigMap, MIRROR_STATE, MirrorPhase, MirrorState, Validation};
 
 /// The type of a resource that has settings (Kafka's `ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -60,6 +60,8 @@ pub struct ConfigsImage {
     by_type: imbl::OrdMap<ResourceType, imbl::OrdMap<String, ConfigMap>>,
     /// The topics that check records, so that an append parses no setting.
     validated: imbl::OrdMap<String, Validation>,
+    /// The topics that are or were mirrors.
+    mirrors: imbl::OrdMap<String, MirrorPhase>,
 }
 
 impl ConfigsImage {
@@ -91,6 +93,23 @@ impl ConfigsImage {
     #[must_use]
     pub fn has_validation(&self) -> bool {
         !self.validated.is_empty()
+    }
+
+    /// The topics that are or were mirrors.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&str, MirrorPhase)> {
+        self.mirrors.iter().map(|(topic, phase)| (topic.as_str(), *phase))
+    }
+
+    /// The phase of a topic that is or was a mirror.
+    #[must_use]
+    pub fn mirror_phase(&self, topic: &str) -> Option<MirrorPhase> {
+        self.mirrors.get(topic).copied()
+    }
+
+    /// Whether a topic is a mirror that is not promoted yet.
+    #[must_use]
+    pub fn is_mirror(&self, topic: &str) -> bool {
+        self.mirror_phase(topic).is_some_and(|phase| phase != MirrorPhase::Promoted)
     }
 
     /// The layers that determine the settings of a topic on one broker.
@@ -131,6 +150,12 @@ impl ConfigsImage {
                 None => self.validated.remove(resource),
             };
         }
+        if kind == ResourceType::Topic && name == MIRROR_STATE {
+            match MirrorState::of(&configs) {
+                Some(state) => self.mirrors.insert(resource.to_owned(), state.phase),
+                None => self.mirrors.remove(resource),
+            };
+        }
         if configs.is_empty() {
             self.remove_resource(kind, resource);
         } else {
@@ -142,6 +167,7 @@ impl ConfigsImage {
     pub(super) fn remove_resource(&mut self, kind: ResourceType, resource: &str) {
         if kind == ResourceType::Topic {
             self.validated.remove(resource);
+            self.mirrors.remove(resource);
         }
         if let Some(resources) = self.by_type.get_mut(&kind) {
             resources.remove(resource);

@@ -52,6 +52,10 @@ pub const TIERING_VERSION: &str = "tiering.version";
 /// raises it.
 pub const SCHEDULE_VERSION: &str = "schedule.version";
 
+/// The feature whose level 1 keeps out brokers that would let producers write to mirrors. Only Millrace has it. The first
+/// mirror raises it.
+pub const MIRROR_VERSION: &str = "topic.mirror.version";
+
 /// The feature that brokers register if they follow `held.partitions` and `retention.queue`. Only Millrace has it. Its level
 /// stays 0, because these settings change no stored data.
 pub(crate) const HOLD_VERSION: &str = "hold.version";
@@ -80,6 +84,7 @@ pub fn registered_features() -> impl Iterator<Item = (&'static str, i16, i16)> {
         (TIERING_VERSION, 0, 1),
         (HOLD_VERSION, 0, 1),
         (SCHEDULE_VERSION, 0, 1),
+        (MIRROR_VERSION, 0, 1),
     ])
 }
 

@@ -36,9 +36,14 @@ impl Partition {
         let bytes_max = APPEND_BYTES_MAX.min(self.log.config().segment.bytes as usize);
         while !records.is_empty() {
             let mut len = 0;
+            let mut first_offset = None;
             for batch in Batches::new(records.clone()) {
-                let size = batch.map_err(|error| Failure::from_records(&error))?.bytes.len();
-                if len > 0 && len + size > bytes_max {
+                let header = batch.map_err(|error| Failure::from_records(&error))?.header;
+                let size = header.size_bytes();
+                // One append goes to one segment, whose index has offsets of 31 bits.
+                let span =
+                    header.last_offset().saturating_sub(*first_offset.get_or_insert(header.base_offset));
+                if len > 0 && (len + size > bytes_max || span > i64::from(i32::MAX)) {
                     break;
                 }
                 len += size;
@@ -91,11 +96,11 @@ impl Partition {
     }
 
     /// An abort marker for each open transaction.
-    fn open_transactions(&self) -> Vec<EndTransaction> {
+    pub(super) fn open_transactions(&self) -> Vec<EndTransaction> {
         let open = self.log.producers().into_iter().filter(|producer| producer.current_txn_start_offset >= 0);
         let aborts = open.map(|producer| EndTransaction {
             producer_id: producer.producer_id,
-            producer_epoch: producer.epoch,
+            producer_epoch: producer.epoch.max(0),
             marker: TransactionMarker {
                 is_commit: false,
                 coordinator_epoch: producer.coordinator_epoch.max(0),

@@ -9,7 +9,7 @@ use super::{FetchIsolation, OffsetAndEpoch, Partition, first_header};
 use crate::Failure;
 
 /// Size of a batch with a marker.
-const MARKER_BYTES: usize = 78;
+pub(super) const MARKER_BYTES: usize = 78;
 /// Batches that [`Partition::skip_markers`] reads.
 const SKIPPED_BATCHES_MAX: usize = 100;
 
@@ -32,13 +32,16 @@ impl Partition {
     ///
     /// # Errors
     /// `INVALID_PRODUCER_EPOCH` and `TRANSACTION_COORDINATOR_FENCED` for an outdated marker; `NOT_LEADER_OR_FOLLOWER`,
-    /// `NOT_ENOUGH_REPLICAS`, `KAFKA_STORAGE_ERROR`.
+    /// `NOT_ENOUGH_REPLICAS`, `KAFKA_STORAGE_ERROR`; `POLICY_VIOLATION` for a transaction that a mirror has copied.
     pub fn append_marker(&self, end: &EndTransaction) -> Result<OffsetAndEpoch, Failure> {
         self.data_dir.allocate_internal()?;
         self.check_insync_replicas()?;
         let leadership = self.read_leadership();
         if !leadership.is_leader {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
+        }
+        if self.skips_marker(end)? {
+            return Ok(OffsetAndEpoch { offset: 0, epoch: leadership.leader_epoch });
         }
         let (origin, leader_epoch) = (AppendOrigin::Coordinator, leadership.leader_epoch);
         let appended = self.log.append_marker(end, &AppendOptions { origin, leader_epoch, now_ms: now_ms() });
@@ -47,9 +50,9 @@ impl Partition {
         Ok(self.appended(&leadership, &info, MARKER_BYTES).end)
     }
 
-    /// The open transaction at which `read_committed` consumers stop.
+    /// The open transaction at which `read_committed` consumers stop. A mirror reports none, because only its source can end them.
     pub fn oldest_open_transaction(&self) -> Option<OpenTransaction> {
-        self.log.oldest_open_transaction()
+        self.log.oldest_open_transaction().filter(|_| !self.is_mirror())
     }
 
     /// The first offset from `offset` on that is neither a marker nor in an aborted batch; the high watermark if there is none. A

@@ -275,6 +275,27 @@ impl BatchHeader {
         self.crc = digest.finalize() as u32;
         self
     }
+
+    /// Gives a copied or restored batch the id of a producer that does not exist. Otherwise, the batches of a running producer
+    /// with the same id would be refused, or acknowledged as duplicates and not written.
+    #[must_use]
+    pub fn with_retired_producer(self, body: &[u8]) -> Self {
+        if !self.has_producer_id() {
+            return self;
+        }
+        // The highest ids wrap to the first retired ones.
+        let producer_id = self.producer_id % (i64::MAX - RETIRED_PRODUCER_IDS + 1) + RETIRED_PRODUCER_IDS;
+        Self { producer_id, ..self }.with_crc(body)
+    }
+}
+
+/// No cluster assigns producer ids this high.
+const RETIRED_PRODUCER_IDS: i64 = 1 << 48;
+
+/// Whether an id comes from [`BatchHeader::with_retired_producer`]. Only a mirror has open transactions with such ids.
+#[must_use]
+pub const fn is_retired_producer(producer_id: i64) -> bool {
+    producer_id >= RETIRED_PRODUCER_IDS
 }
 
 /// Adds a non-negative `delta` to a sequence number. Sequence numbers wrap from `i32::MAX` to 0.

@@ -6,7 +6,7 @@ use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::{
     BACKUP_ENABLE, ConfigDef, ConfigLayers, ConfigMap, ConfigSource, DEAD_LETTER_TOPIC, GROUP_KEYS, GroupKey,
     NO_EFFECT, Resolved, SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs,
-    is_disabled, listener_key, may_be_secret, own_topic_defs, resolve, topic_defs,
+    is_disabled, is_mirror_key, listener_key, may_be_secret, own_topic_defs, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_metadata::image::{ClusterImage, ResourceType};
@@ -124,6 +124,15 @@ fn check_value(access: &Access, resource_type: i8, key: &str, value: Option<&str
     })
 }
 
+/// Only administrators make and promote mirrors. The owner of a topic could otherwise read whatever the source's login can.
+pub(super) fn check_mirror_key(access: &Access, key: &str) -> Result<(), ApiError> {
+    if !is_mirror_key(key) {
+        return Ok(());
+    }
+    let checked = access.check(Operation::ALTER, Resource::CLUSTER);
+    checked.map_err(|code| ApiError::new(code, format!("The setting {key} needs Alter on the cluster.")))
+}
+
 fn check_backup_of_schemas(name: &str, key: &str, value: Option<&str>) -> Result<(), ApiError> {
     if name == millrace_schemas::TOPIC && key == BACKUP_ENABLE && value.is_some_and(is_disabled) {
         let message =
@@ -134,14 +143,15 @@ fn check_backup_of_schemas(name: &str, key: &str, value: Option<&str>) -> Result
 }
 
 /// Removes the resources that the client may not change from a request, and returns their results. `$is_stored` selects the
-/// entries whose value would be stored.
+/// entries whose value would be stored, and `$check_key` checks all keys.
 macro_rules! take_denied {
-    ($context:expr, $request:expr, $api:ident, $is_stored:expr) => {{
+    ($context:expr, $request:expr, $api:ident, $is_stored:expr, $check_key:expr) => {{
         let mut denied = Vec::new();
         $request.resources.retain(|resource| {
             let (resource_type, name) = (resource.resource_type, &resource.resource_name);
             let access = &$context.access;
             let checked = check(access, Operation::ALTER_CONFIGS, resource_type, name).and_then(|()| {
+                resource.configs.iter().map(|entry| entry.name.as_str()).try_for_each($check_key)?;
                 let mut stored = resource.configs.iter().filter($is_stored);
                 stored.try_for_each(|entry| {
                     check_value(access, resource_type, &entry.name, entry.value.as_deref())?;
@@ -385,7 +395,8 @@ pub(super) async fn alter_configs(
     context: &RequestContext,
     mut request: alter::AlterConfigsRequest,
 ) -> alter::AlterConfigsResponse {
-    let mut denied = take_denied!(context, request, alter, |_| true);
+    // The controller lets this request change no setting of a mirror.
+    let mut denied = take_denied!(context, request, alter, |_| true, |_| Ok::<_, ApiError>(()));
     denied.extend(take_takeovers!(service, request, alter));
     denied.extend(take_unusable_validation!(service, context, request, alter, |_| true));
     if request.resources.is_empty() && !denied.is_empty() {
@@ -444,7 +455,9 @@ pub(super) async fn incremental_alter_configs(
     context: &RequestContext,
     mut request: incremental::IncrementalAlterConfigsRequest,
 ) -> incremental::IncrementalAlterConfigsResponse {
-    let mut denied = take_denied!(context, request, incremental, |it| it.config_operation != DELETE);
+    let check_key = |key: &str| check_mirror_key(&context.access, key);
+    let mut denied =
+        take_denied!(context, request, incremental, |it| it.config_operation != DELETE, check_key);
     denied.extend(take_takeovers!(service, request, incremental));
     denied.extend(take_unusable_validation!(service, context, request, incremental, |entry| entry
         .config_operation

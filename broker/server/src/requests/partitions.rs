@@ -278,9 +278,9 @@ fn delete_before(
     if partition.is_internal() {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    // `Partition.deleteRecordsOnLeader`
+    // `Partition.deleteRecordsOnLeader`. A mirror follows the start of its source, whose policy may have changed.
     let policy = partition.log().config().retention.policy;
-    if policy.compact && !policy.delete {
+    if policy.compact && !policy.delete && !partition.is_mirror() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let offset =

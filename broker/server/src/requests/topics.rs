@@ -35,6 +35,7 @@ use millrace_service::metadata::MetadataView;
 use millrace_service::{REGISTRY_MODE, Service, writes_registry};
 use tracing::{error, info};
 
+use super::configs::check_mirror_key;
 use super::context::RequestContext;
 use super::mutations;
 use super::permissions::Refusable as _;
@@ -57,6 +58,7 @@ pub(super) async fn create_topics(
     let is_denied = |name: &str| access.check_cluster_or_topic(Operation::CREATE, name).is_err();
     let denied: Vec<_> = request.topics.extract_if(.., |topic| is_denied(&topic.name)).collect();
     let mut answered = restore_topics(restorer, access, &mut request).await;
+    answered.extend(take_denied_mirrors(access, &mut request));
     answered.extend(take_unusable_validation(service, context, &mut request).await);
     let mut response = CreateTopicsResponse::default();
     if denied.is_empty() && answered.is_empty() || !request.topics.is_empty() {
@@ -118,6 +120,25 @@ async fn restore_topics(
         });
     }
     results
+}
+
+/// Takes the mirrors out of the request of a client that is no administrator.
+fn take_denied_mirrors(access: &Access, request: &mut CreateTopicsRequest) -> Vec<CreatableTopicResult> {
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| {
+        let Err(error) = topic.configs.iter().try_for_each(|entry| check_mirror_key(access, &entry.name))
+        else {
+            return true;
+        };
+        denied.push(CreatableTopicResult {
+            name: topic.name.clone(),
+            error_code: error.code,
+            error_message: error.message,
+            ..CreatableTopicResult::default()
+        });
+        false
+    });
+    denied
 }
 
 /// Takes the new topics out of a request that would validate with a schema that cannot check records.

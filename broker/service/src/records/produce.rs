@@ -101,6 +101,9 @@ impl Service {
         records: Vec<NewRecord>,
     ) -> Result<BTreeMap<i32, Batches>, Failure> {
         let (image, settings) = (self.metadata.load(), self.config.load());
+        if image.configs.is_mirror(&topic.name) {
+            return Err(Failure::read_only_mirror(&topic.name));
+        }
         let layers =
             image.configs.topic_layers(&topic.name, &settings.node_id.to_string(), &settings.properties);
         let config = TopicConfig::resolve(&layers);

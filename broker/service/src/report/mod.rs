@@ -4,6 +4,7 @@
 
 mod active_jobs;
 mod dead_letters;
+mod mirrors;
 mod node;
 mod problems;
 mod transactions;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::active_jobs::JobsReport;
 pub use self::dead_letters::PendingDeadLetters;
+pub use self::mirrors::MirrorProblem;
 pub use self::node::{QuorumReport, Usage};
 pub use self::problems::{
     ALMOST_FULL_HELP, PROBLEMS_FOR_BROKERS, Problem, is_almost_full, is_old_transaction,

@@ -108,7 +108,11 @@ impl Problem {
 impl Service {
     /// The problems of this broker's disks and replicas. May wait for the locks of logs.
     pub fn replica_problems(&self) -> Vec<Problem> {
-        self.storage_problems().into_iter().chain(self.transaction_problem()).collect()
+        self.storage_problems()
+            .into_iter()
+            .chain(self.transaction_problem())
+            .chain(self.mirror_problems())
+            .collect()
     }
 
     /// [`Service::replica_problems`] for another broker, which hides the names of topics from its own users.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
+use millrace_metadata::config::MirrorState;
+use millrace_metadata::image::{ClusterImage, ResourceType};
 use millrace_protocol::records::RecordRef;
 use millrace_schemas::{Decoded, Decoder, Framed, Registry, Request, TOPIC, frames};
 use serde_json::Value;
@@ -29,20 +31,22 @@ pub struct ReadableSchemas {
     failure: Option<String>,
     /// The topic of the records, or empty.
     topic: String,
+    image: Arc<ClusterImage>,
 }
 
 impl Service {
     /// Has the schemas of all records that were read before.
     pub async fn readable_schemas(&self, principal: &Principal) -> ReadableSchemas {
         let (access, topic) = (principal.access.clone(), String::new());
-        if self.metadata.load().topics.by_name(TOPIC).is_none() {
-            return ReadableSchemas { registry: Arc::default(), access, topic, failure: None };
+        let image = self.metadata.load();
+        if image.topics.by_name(TOPIC).is_none() {
+            return ReadableSchemas { registry: Arc::default(), access, topic, image, failure: None };
         }
         match self.schemas.catch_up(tokio::time::Instant::now() + CATCH_UP_TIMEOUT).await {
-            Ok(view) => ReadableSchemas { registry: view.registry, access, topic, failure: None },
+            Ok(view) => ReadableSchemas { registry: view.registry, access, topic, image, failure: None },
             Err(failure) => {
                 let registry = self.schemas.recent_view().await.registry;
-                ReadableSchemas { registry, access, topic, failure: Some(reason(&failure).to_owned()) }
+                ReadableSchemas { registry, access, topic, image, failure: Some(reason(&failure).to_owned()) }
             }
         }
     }
@@ -67,7 +71,15 @@ impl ReadableSchemas {
 
     /// A decoder for the records of one response.
     pub fn decoder(&self) -> RecordDecoder<'_> {
-        RecordDecoder { schemas: self, decoder: Decoder::default(), json_bytes: 0, spent: Duration::ZERO }
+        let mirror = MirrorState::of(self.image.configs.of(ResourceType::Topic, &self.topic));
+        let has_foreign_ids = mirror.is_some_and(|mirror| mirror.ignores_schemas());
+        RecordDecoder {
+            schemas: self,
+            has_foreign_ids,
+            decoder: Decoder::default(),
+            json_bytes: 0,
+            spent: Duration::ZERO,
+        }
     }
 
     /// As [`Self::decoder`], with the JSON of [`Decoder::for_people`].
@@ -102,6 +114,7 @@ impl ReadableSchemas {
 /// It parses schemas, so it belongs on a thread for CPU work.
 pub struct RecordDecoder<'a> {
     schemas: &'a ReadableSchemas,
+    has_foreign_ids: bool,
     decoder: Decoder,
     json_bytes: usize,
     spent: Duration,
@@ -136,6 +149,12 @@ impl RecordDecoder<'_> {
     }
 
     fn part(&mut self, framed: &Framed<'_>) -> Result<String, String> {
+        if self.has_foreign_ids {
+            return Err(
+                "the topic was mirrored with --ignore-schemas, so its ids belong to another registry"
+                    .to_owned(),
+            );
+        }
         let (started, schemas) = (Instant::now(), self.schemas);
         // A registry in memory never waits.
         self.decoder.load(framed.id, |target| ready(schemas.get(&target))).now_or_never();

@@ -97,6 +97,11 @@ impl Service {
         if writes_registry(&image, &self.config.load()) == Some(true) {
             return Ok(());
         }
+        if image.configs.is_mirror(TOPIC) {
+            return Err(format!(
+                "{TOPIC} is a read-only mirror. Stop the source's registry, and promote it first."
+            ));
+        }
         if image.topics.by_name(TOPIC).is_none() {
             let (broker, deadline) = (Principal::broker(), Instant::now() + CALL_TIMEOUT);
             self.check_no_other_topic(&broker.access, deadline).await.map_err(|error| error.message)?;

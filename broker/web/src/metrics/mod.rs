@@ -3,6 +3,7 @@
 mod backup;
 mod exposition;
 mod groups;
+mod mirrors;
 mod partitions;
 mod queues;
 mod quorum;
@@ -65,6 +66,7 @@ pub(super) fn scrape(
     disk_io(&mut exposition);
     let (image, config) = (service.image(), service.settings());
     quorum::write_metrics(&mut exposition, service, &image, config.authorizer.is_some());
+    mirrors::write_metrics(&mut exposition, service);
     let is_controller = service.quorum_report().is_active;
     let partitions =
         partitions::write_metrics(&mut exposition, &image, service.replicas(), &config, is_controller);

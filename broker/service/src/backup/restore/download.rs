@@ -37,8 +37,6 @@ const DOWNLOAD_BYTES_MAX: usize = 128 << 20;
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Added to the producer ids of a single restored topic. No cluster assigns ids this high.
-const RETIRED_PRODUCER_IDS: i64 = 1 << 48;
 
 static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -296,13 +294,9 @@ async fn skip(partition: Arc<Partition>, leader_epoch: i32, gap: Gap) -> anyhow:
 fn retire_producers(batches: Bytes) -> Result<Bytes, RecordsError> {
     let mut retired = Vec::with_capacity(batches.len());
     for batch in Batches::new(batches) {
-        let Batch { mut header, bytes } = batch?;
+        let Batch { header, bytes } = batch?;
         let body = &bytes[BATCH_HEADER_BYTES..];
-        if header.has_producer_id() {
-            header.producer_id = header.producer_id.wrapping_add(RETIRED_PRODUCER_IDS) & i64::MAX;
-            header = header.with_crc(body);
-        }
-        retired.extend_from_slice(&header.to_bytes());
+        retired.extend_from_slice(&header.with_retired_producer(body).to_bytes());
         retired.extend_from_slice(body);
     }
     Ok(retired.into())

@@ -88,6 +88,9 @@ impl Restorer {
         {
             warnings.push("groups may have no offsets in this topic; check them with `millrace groups describe` before consumers start".to_owned());
         }
+        if topic.name == name && old.configs.is_mirror(name) {
+            warnings.push(format!("{name} returns as a stopped mirror; see `millrace mirror status`"));
+        }
         warnings.extend(check_gaps(topic, &partitions)?);
 
         let source =

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::image::{ClusterImage, TRANSACTION_STATE_TOPIC};
+use millrace_metadata::image::{ClusterImage, MIRROR_VERSION, TRANSACTION_STATE_TOPIC};
 use millrace_partitions::{FetchIsolation, Partition};
 use millrace_protocol::Uuid;
 use millrace_protocol::groups::{Progress, lag, lag_seconds};
@@ -71,7 +71,7 @@ type Searches = HashMap<(Uuid, i32, i64), Search>;
 
 /// Whether logs may have markers. Other clusters are spared the search for them.
 pub fn has_transactions(image: &ClusterImage) -> bool {
-    image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some()
+    image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some() || image.feature_level(MIRROR_VERSION) > 0
 }
 
 /// Searches in partitions that this broker does not have.

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use millrace_partitions::Failure;
 use millrace_protocol::{ErrorCode, Uuid};
 
-use super::TopicAppends;
+use super::{Records, TopicAppends};
 
 /// The full partitions that this broker leads, by topic id and index.
 #[derive(Default)]
@@ -25,8 +25,9 @@ impl FullPartitions {
     pub(super) fn refuse(&self, topics: &mut [TopicAppends]) {
         let full = self.0.load();
         for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            if let Ok((partition, _)) = &append.input
+            if let Ok((partition, records)) = &append.input
                 && full.contains(&(partition.topic_id(), append.index))
+                && !matches!(records, Records::Mirror(write) if write.batches.is_empty())
             {
                 let message = Self::describe(partition.topic(), append.index);
                 append.input = Err(Failure::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));

@@ -116,7 +116,7 @@ fn remaining(topics: &mut [TopicAppends]) -> impl Iterator<Item = &mut Partition
                 && (append.unchecked.is_some() || partition.needs_decoding(&batch.header))
         }
         Ok((_, Records::Legacy(messages))) => !messages.is_empty(),
-        Ok((_, Records::Conditional(_))) | Err(_) => false,
+        Ok((_, Records::Conditional(_) | Records::Mirror(_))) | Err(_) => false,
     })
 }
 

@@ -3,6 +3,7 @@
 mod backlog;
 mod decompression;
 mod leader;
+mod mirrors;
 mod schemas;
 mod validation;
 mod verification;
@@ -22,6 +23,7 @@ use millrace_protocol::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
     ProduceResponse, TopicProduceResponse,
 };
+use millrace_protocol::mirror::MirrorWrite;
 use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::{self, CpuPool};
@@ -154,6 +156,8 @@ enum Records {
     Legacy(Bytes),
     /// A change of the schema registry.
     Conditional(Batch),
+    /// Batches of another cluster, or the end of their copy.
+    Mirror(MirrorWrite),
 }
 
 /// An append that is not committed yet, and the position of its partition in the response.
@@ -174,6 +178,7 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let (mut topics, transaction) =
         validate_request(partitions, &principal.access, request, version, is_admin);
+    mirrors::admit(&principal.access, acks, &mut topics);
     schemas::admit(appender, &principal.access, &mut topics);
     appender.full.refuse(&mut topics);
     let appends =
@@ -285,7 +290,11 @@ fn validate_request(
         let allowed = access.check_topic(Operation::WRITE, topic_ref);
         let appends = topic.partition_data.into_iter().map(|PartitionProduceData { index, records }| {
             let records = records.unwrap_or_default();
-            let records = if version >= FIRST_WITH_BATCHES {
+            let records = if version >= FIRST_WITH_IDS
+                && let Some(write) = MirrorWrite::decode(&records)
+            {
+                Ok(Records::Mirror(write))
+            } else if version >= FIRST_WITH_BATCHES {
                 let batch = validate(&records, version);
                 if let Some(next) = batch.as_ref().ok().and_then(transactional_producer) {
                     let first = producer.get_or_insert(next);
@@ -443,6 +452,7 @@ fn append(
         }
         (Records::Batch(batch), None) => partition.append_verified(batch, guard, decompression_budget),
         (Records::Conditional(batch), _) => schemas::append_if_next(partition, &batch, decompression_budget),
+        (Records::Mirror(write), _) => partition.write_mirror(write),
         (Records::Legacy(messages), _) => {
             assert!(messages.is_empty(), "messages would be acknowledged without being converted and stored");
             return Ok(None);

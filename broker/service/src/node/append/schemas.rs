@@ -51,6 +51,7 @@ pub(super) fn admit(appender: &Appender, access: &Access, topics: &mut [TopicApp
                     append.input = Err(CONFLICT.into());
                 }
             }
+            Records::Mirror(write) if write.is_seal => {}
             _ if is_ours => {
                 let message = format!("Only the brokers write to {TOPIC}, because {REGISTRY_MODE} is write");
                 append.input = Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));

@@ -33,6 +33,9 @@ pub(super) fn start(schemas: &Schemas, image: &ClusterImage, topics: &mut [Topic
     for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let Ok((partition, records)) = &append.input else { continue };
         let Some(validation) = image.configs.validation(partition.topic()) else { continue };
+        if matches!(records, Records::Mirror(_)) {
+            continue;
+        }
         let is_quick = !reads_contents(validation)
             && matches!(records, Records::Batch(it) if it.header.attributes.compression() == Ok(Compression::None));
         let registry = registry.get_or_insert_with(|| schemas.if_recent()).as_ref().filter(|_| is_quick);

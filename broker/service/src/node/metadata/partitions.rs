@@ -75,6 +75,7 @@ impl MetadataPublisher for PartitionPublisher {
             log_failures(self.partitions.remove(topic.id));
             self.partitions.update_hold(topic.id, None);
             self.partitions.released().set(topic.id, None);
+            self.partitions.set_mirror_phase(topic.id, None);
         }
         let is_configured =
             |topic: &TopicImage| delta.broker_configs || delta.topic_configs.contains(&*topic.name);
@@ -253,13 +254,14 @@ impl PartitionPublisher {
         }
     }
 
-    /// This broker's replicas of a topic, or only those whose partition is in `changed`.
+    /// This broker's replicas of a topic, or only those whose partition is in `changed`. Also passes on the phase of a mirror.
     fn replicas<'a>(
         &'a self,
         image: &'a ClusterImage,
         topic: &'a TopicImage,
         changed: Option<&'a BTreeSet<i32>>,
     ) -> impl Iterator<Item = Replica> + 'a {
+        self.partitions.set_mirror_phase(topic.id, image.configs.mirror_phase(&topic.name));
         let (settings, config) = self.topic_config(image, topic);
         let local_partitions = topic.partitions.iter().filter(move |(index, partition)| {
             partition.replicas.contains(&self.node_id)

@@ -102,6 +102,11 @@ impl Groups {
             sample.departed = watched.map(|watched| watched.departed.clone()).unwrap_or_default();
 
             for topic in &mut sample.topics {
+                // A mirror imports the commits of groups that run at its source. They are unused until they have members here.
+                if !topic.has_members && image.configs.is_mirror(&topic.name) {
+                    topic.commit_age_ms = Some(i64::MAX);
+                    topic.is_listed = false;
+                }
                 watched.map_or(&History::default(), |watched| &watched.history).add_marks(topic);
                 if !self.beyond_end.load().contains_key(group) {
                     continue;
