@@ -1,4 +1,4 @@
-"""Runs tests/examples/bare_loop.rs with the requests that the Java client has sent to a broker."""
+"""Runs tests/examples/bare_loop with the requests that the Java client has sent to a broker."""
 
 import contextlib
 import os
@@ -12,6 +12,7 @@ from pathlib import Path
 import brokers
 import compare
 import load
+import samples
 
 PACKAGE = brokers.OUTPUT / "bare"
 COMPILED = os.environ.get("MILLRACE_BARE_LOOP")
@@ -19,8 +20,8 @@ PROGRAM = COMPILED or PACKAGE / "target/release/bare_loop"
 # A package of its own, because the example's package takes minutes to compile.
 MANIFEST = f"""
 package = {{ name = "bare_loop", edition = "2024" }}
-bin = [{{ name = "bare_loop", path = "{compare.ROOT}/tests/examples/bare_loop.rs" }}]
-dependencies = {{ ring = "0.17" }}
+bin = [{{ name = "bare_loop", path = "{compare.ROOT}/tests/examples/bare_loop/main.rs" }}]
+dependencies = {{ ring = "0.17", snap = "1" }}
 workspace = {{}}
 """
 TOPICS = ["load", "wide", "stored"]
@@ -31,7 +32,7 @@ BLOCK_BYTES = 2**17 if [*map(int, re.findall(r"\d+", platform.release())[:2])] >
 def build() -> None:
     PACKAGE.mkdir(parents=True, exist_ok=True)
     (PACKAGE / "Cargo.toml").write_text(MANIFEST)
-    # The broker's version of ring.
+    # The broker's versions of the libraries.
     shutil.copy(compare.ROOT / "Cargo.lock", PACKAGE)
     subprocess.run(["cargo", "rustc", "--quiet", "--release", "--target-dir=target", "--", "-Cforce-frame-pointers"], cwd=PACKAGE, check=True)
 
@@ -74,6 +75,14 @@ class BareLoop(contextlib.ExitStack):
             answer()
             yield send
 
+    def set_samples(self, blocks: list[bytes]) -> None:
+        """The leader decompresses these blocks in place of the bytes that it receives."""
+        directory = self.directory / "samples"
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir()
+        for number, block in enumerate(blocks):
+            (directory / str(number)).write_bytes(block)
+
     def fill(self, topic: str, size: int) -> None:
         with self.connect(topic, load.PARTITIONS, producers=1, requests=size // 2**14, batches=size // 2**14, batch_bytes=2**14) as send:
             send()
@@ -81,7 +90,7 @@ class BareLoop(contextlib.ExitStack):
     @contextlib.contextmanager
     def replay(self, job: load.Job, partitions: int, seen: load.Window) -> Iterator[Callable[[], load.Window]]:
         """Sends as many requests, batches and bytes as in the window `seen`, in the same time and over as many connections."""
-        numbers = {"microseconds": seen["seconds"] * 1e6, "tls": job.is_tls}
+        numbers = {"microseconds": seen["seconds"] * 1e6, "tls": job.is_tls, "codec": samples.CODECS.index(job.codec)}
         if job.produce:
             batches = max(seen["sent_bytes"] / seen["batch_bytes"], seen["requests"])
             # The headers of requests are not written, so the number of batches is rounded down for requests with one batch.

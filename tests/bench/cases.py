@@ -5,6 +5,10 @@ import dataclasses
 from load import PARTITIONS, Job
 
 STORED_RECORDS = 1_000_000
+# A case also meets its target at this ratio to the bare loop.
+BARE_TARGET = 1.3
+# The limit for one broker in the cases that have a target.
+RESIDENT_MIB_MAX = 64
 
 
 @dataclasses.dataclass(frozen=True)
@@ -17,6 +21,8 @@ class Case:
     partitions: int = PARTITIONS
     is_uncached: bool = False
     is_secured: bool = False
+    # The highest wanted ratio of Millrace's CPU time to Kafka's.
+    target: float | None = None
 
     @property
     def first(self) -> str:
@@ -28,17 +34,29 @@ def read(records: int, groups: int = 1, is_tls: bool = False) -> Job:
     return Job(topic="stored", producers=0, consume=records, groups=groups, is_tls=is_tls)
 
 
-def secured(title: str, records: int, rate: int = 0) -> Case:
+def compressed(codec: str, records: int, target: float) -> Case:
+    return Case(f"produce: {codec}", Job(produce=records, settings={"compression.type": codec}), target=target)
+
+
+def huge_batch(codec: str) -> Job:
+    """One record that fits into the default `message.max.bytes` of 1 MiB. Snappy cannot compress more than 21 times."""
+    size = (19 if codec == "snappy" else 100) * 2**20
+    return Job(produce=1, size=size, settings={"compression.type": codec, "max.request.size": str(2 * size), "buffer.memory": str(2 * size)})
+
+
+def secured(title: str, records: int, target: float, rate: int = 0) -> Case:
     job = Job(produce=records, rate=rate, consume=records, groups=1, read_topic="load", tail=True, settings={"compression.type": "lz4"}, is_tls=True)
-    return Case(title, job, 90, nodes=3, is_secured=True)
+    return Case(title, job, 90, nodes=3, is_secured=True, target=target)
 
 
 # 64,000 records of 1 KiB fill a segment. With multiples of that, each window rolls, syncs and deletes the same amount.
 CASES = {
-    "baseline": Case("produce: baseline", Job(produce=320_000), 36),
+    "baseline": Case("produce: baseline", Job(produce=320_000), 36, target=0.4),
     "100-bytes": Case("produce: 100 B", Job(produce=1_200_000, size=100)),
-    "lz4": Case("produce: lz4", Job(produce=150_000, settings={"compression.type": "lz4"})),
-    "zstd": Case("produce: zstd", Job(produce=80_000, settings={"compression.type": "zstd"})),
+    "lz4": compressed("lz4", 150_000, target=0.55),
+    "zstd": compressed("zstd", 80_000, target=0.65),
+    "gzip": compressed("gzip", 40_000, target=0.7),
+    "snappy": compressed("snappy", 150_000, target=0.7),
     "single": Case("produce: one record per batch", Job(produce=50_000, settings={"batch.size": "0", "linger.ms": "0"})),
     "tls": Case("produce: TLS", Job(produce=192_000, is_tls=True), 32),
     "tail": Case("produce and consume at the tail", Job(produce=192_000, consume=192_000, groups=1, read_topic="load", tail=True), 32),
@@ -51,7 +69,7 @@ CASES = {
     "three": Case("produce: three brokers", Job(produce=128_000), 45, nodes=3),
     "three-paced": Case("produce: three brokers, 10,000/s", Job(produce=30_000, rate=10_000), 60, nodes=3),
     "three-tls-lz4": Case("produce: three brokers, TLS, lz4", Job(produce=128_000, settings={"compression.type": "lz4"}, is_tls=True), 90, nodes=3),
-    "secured": secured("secured cluster", 128_000),
-    "secured-paced": secured("secured cluster, 10,000/s", 30_000, rate=10_000),
+    "secured": secured("secured cluster", 128_000, target=0.25),
+    "secured-paced": secured("secured cluster, 10,000/s", 30_000, target=0.38, rate=10_000),
 }
 BUSY_DISK = "busy-disk"

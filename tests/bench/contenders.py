@@ -14,8 +14,9 @@ import brokers
 import compare
 import load
 import processes
+import samples
 from bare import BareLoop
-from cases import CASES, STORED_RECORDS, Case
+from cases import CASES, STORED_RECORDS, Case, huge_batch
 from load import Job, Window
 from report import progress
 
@@ -115,6 +116,8 @@ class Contenders(contextlib.ExitStack):
         server, job = self.servers[name], case.job.scaled(self.arguments.scale)
         if case.is_uncached:
             processes.evict(server.directory, job.topic)
+        if seen and job.codec != "none":
+            self.bare.set_samples(samples.blocks(self.clusters[MILLRACE].brokers[1].data, job.topic, job.codec))
         with self.bare.replay(job, case.partitions, seen) if seen else contextlib.nullcontext() as replay:
             run = replay or functools.partial(self.client.run, self.clusters[name], job)
             window = load.measure(server, self.servers.values(), run, cpus or [compare.BROKER_CPU])
@@ -178,6 +181,9 @@ class Contenders(contextlib.ExitStack):
                 windows[contender].append(self.window(contender, case))
             if pair < PAIRS_MIN or self.arguments.pairs:
                 windows[BARE].append(self.window(BARE, case, seen=windows[MILLRACE][-1]))
+
+        if case.nodes == 1 and case.job.codec != "none":
+            self.client.run(self.clusters[MILLRACE], huge_batch(case.job.codec))
         result |= {"windows": windows, "resident_mib": {key: cluster.highest_resident_mib() for key, cluster in self.clusters.items()}}
         if self.arguments.perf:
             self.profile(name, MILLRACE, None)

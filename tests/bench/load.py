@@ -29,7 +29,7 @@ class Job:
     """One window of load. The defaults are the baseline, with the default settings of Kafka's clients."""
 
     topic: str = "load"
-    # Records that all producers send together, and their bytes.
+    # Records that all producers send together, and their bytes. Values above 1 MiB are zeros.
     produce: int = 0
     size: int = 1024
     producers: int = 1
@@ -46,6 +46,10 @@ class Job:
     read_rate: int = 0
     settings: dict[str, str] = dataclasses.field(default_factory=dict)
     is_tls: bool = False
+
+    @property
+    def codec(self) -> str:
+        return self.settings.get("compression.type", "none")
 
     def scaled(self, factor: float) -> "Job":
         return dataclasses.replace(self, produce=round(self.produce * factor), consume=round(self.consume * factor))

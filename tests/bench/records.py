@@ -23,7 +23,7 @@ import compare
 import load
 import records_page
 import records_report
-from cases import BUSY_DISK, CASES
+from cases import BUSY_DISK, CASES, RESIDENT_MIB_MAX
 from contenders import KAFKA, Contenders, parse_arguments, programs
 from report import describe_failure, progress
 
@@ -78,7 +78,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=NAMES, metavar="CASE", action="append", help=f"can be repeated: {', '.join(NAMES)}")
     parser.add_argument("--saved", action="store_true", help="measure nothing, and print the saved results")
-    parser.add_argument("--write-docs", action="store_true", help="replace the rows of these cases in broker/docs/performance.md")
+    parser.add_argument("--write-docs", action="store_true", help="replace the rows of these cases in the manual")
     parser.add_argument("--charts", type=Path, metavar="DIRECTORY", help="where to draw the charts (default: beside the results)")
     parser.add_argument("--pairs", type=int, help="of measured windows (default: 5, or 3 if the time for a case is over)")
     parser.add_argument("--warm-up", type=float, default=1, metavar="FACTOR", help="multiplies the longest time that Kafka is warmed")
@@ -124,10 +124,14 @@ def main() -> None:
     if not saved:
         raise SystemExit(f"{directory} has no results")
     print(records_report.page(saved, arguments.charts or directory))
+
+    measured = {name: result for name, result in saved.items() if name in names and "error" not in result}
     if arguments.write_docs:
-        records_page.update({name: result for name, result in saved.items() if name in names and "error" not in result})
+        records_page.update(measured)
     if failed := [name for name in names if "error" in saved.get(name, {})]:
         raise SystemExit(f"failed: {', '.join(failed)}")
+    if large := [name for name, result in measured.items() if records_report.exceeds_memory(name, result)]:
+        raise SystemExit(f"Millrace has needed {RESIDENT_MIB_MAX} MiB or more: {', '.join(large)}")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import re
 import statistics
 import subprocess
+from pathlib import Path
 
 import charts
 import compare
@@ -12,6 +13,9 @@ from records_report import Results, is_steady, legend, median, values
 from report import ratios, spread, table
 
 PAGE = compare.ROOT / "broker/docs/performance.md"
+INTERNALS_PAGE = compare.ROOT / "broker/docs/internals/performance.md"
+# The cases that help a user decide. The others are on the page of the internals.
+FOR_USERS = ["secured", "secured-paced", "baseline", "lz4", "zstd", "gzip", "snappy", "cached"]
 BOTH = [MILLRACE, KAFKA]
 ORDER = [*sorted(CASES, key=lambda name: not CASES[name].is_secured), BUSY_DISK]
 
@@ -29,7 +33,7 @@ def latency(_name: str, result: dict) -> list[str]:
 
 
 def memory(name: str, result: dict) -> list[str]:
-    return [f"{result['resident_mib'][contender]:,.0f}" for contender in BOTH] if name in ["secured", "baseline", "partitions"] else []
+    return [f"{result['resident_mib'][contender]:,.0f}" for contender in BOTH] if name in ["secured", "baseline", "zstd", "partitions"] else []
 
 
 TABLES = {
@@ -53,7 +57,12 @@ def draw(rows: dict[str, list[str]]) -> None:
 
 
 def update(results: Results) -> None:
-    chart, *old_tables, old_notes = re.findall(r"records:begin -->\n(.*)\n<!-- records:end", PAGE.read_text(), re.DOTALL)[0].split("\n\n")
+    update_page(PAGE, {name: result for name, result in results.items() if name in FOR_USERS})
+    update_page(INTERNALS_PAGE, {name: result for name, result in results.items() if name not in FOR_USERS})
+
+
+def update_page(page: Path, results: Results) -> None:
+    *old_tables, old_notes = re.findall(r"records:begin -->\n(.*)\n<!-- records:end", page.read_text(), re.DOTALL)[0].split("\n\n")
     tables, kept_dates = [], set()
     for cells_of, heading in TABLES.items():
         old = next((text for text in old_tables if text.startswith(f"| {heading[0]} |")), "")
@@ -67,11 +76,11 @@ def update(results: Results) -> None:
         rows = {name: rows[name] for name in ORDER if name in rows}
         if rows:
             tables.append([[*heading, "date"], *rows.values()])
-        if cells_of is cpu:
+        if cells_of is cpu and page == PAGE:
             draw(rows)
     notes = {note for note in old_notes.splitlines() if date(note) in kept_dates}
     notes |= {f"- {result['note']} {result['kafka']}." for result in results.values()}
     if len({date(note) for note in notes}) == 1:
         tables = [[row[:-1] for row in lines] for lines in tables]
-    text = "\n\n".join([chart, *map(table, tables), "\n".join(sorted(notes))])
-    subprocess.run([compare.ROOT / "tests/bin/generated-part", PAGE, "records"], input=text, text=True, check=True)
+    text = "\n\n".join([*map(table, tables), "\n".join(sorted(notes))])
+    subprocess.run([compare.ROOT / "tests/bin/generated-part", page, "records"], input=text, text=True, check=True)

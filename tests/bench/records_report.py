@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import charts
-from cases import BUSY_DISK, CASES
+from cases import BARE_TARGET, BUSY_DISK, CASES, RESIDENT_MIB_MAX
 from contenders import BARE, BASELINE, COMPILER_SHARE_MAX, KAFKA, MILLRACE
 from load import Window
 from report import ratios, spread, table
@@ -43,6 +43,21 @@ def cpu_table(results: Results, other: str) -> str:
         if not CASES[name].is_uncached and any(median(result, each, "disk_read_bytes") > 2**25 for each in result["windows"]):
             title += " (partly read from the disk)"
         rows.append([title, f"`{name}`", *map(spread, [ours, theirs, ratios(ours, theirs), bare, ratios(ours, bare)]), str(len(ours))])
+    return table(rows)
+
+
+def exceeds_memory(name: str, result: dict) -> bool:
+    has_limit = name in CASES and CASES[name].nodes == 1 and CASES[name].target is not None
+    return has_limit and result["resident_mib"][MILLRACE] >= RESIDENT_MIB_MAX
+
+
+def targets_table(results: Results) -> str:
+    rows = [["targets", "ratio to Kafka", "target", f"ratio to the bare loop (target: {BARE_TARGET})", "either target", "highest resident MiB"]]
+    for name, result in results.items():
+        ours, target = values(result, MILLRACE, "cpu_us"), CASES[name].target
+        to_kafka, to_bare = (statistics.median(ratios(ours, values(result, other, "cpu_us"))) for other in [KAFKA, BARE])
+        verdict = "met" if to_kafka <= target or to_bare <= BARE_TARGET else "missed"
+        rows.append([f"`{name}`", f"{to_kafka:.2f}", f"{target:.2f}", f"{to_bare:.2f}", verdict, f"{result['resident_mib'][MILLRACE]:.0f}"])
     return table(rows)
 
 
@@ -132,6 +147,8 @@ def page(saved: Results, directory: Path) -> str:
         parts.append("![CPU time per record in each case](performance-cpu.svg)")
     if cases:
         parts += [cpu_table(cases, rival) for rival in rivals]
+    if targeted := {name: result for name, result in passed.items() if CASES[name].target and KAFKA in result["windows"]}:
+        parts.append(targets_table(targeted))
     if passed:
         parts += [throughput_table(passed, rival) for rival in rivals]
 

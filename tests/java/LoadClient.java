@@ -35,6 +35,7 @@ final class LoadClient {
     /** With several producers, each gets this many records in turn: four full batches of 1 KiB records. */
     private static final int TURN_RECORDS = 60;
     private static final int DISTINCT_VALUES = 4096;
+    private static final int EVENT_BYTES_MAX = 1 << 20;
     private static final long PAUSE_MIN_NS = 200_000;
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
     private static final Map<Integer, byte[][]> VALUES = new HashMap<>();
@@ -96,7 +97,7 @@ final class LoadClient {
     }
 
     private Map<String, Double> run(Job job) {
-        byte[][] values = VALUES.computeIfAbsent(job.size(), LoadClient::events);
+        byte[][] values = job.size() > EVENT_BYTES_MAX ? new byte[1][job.size()] : VALUES.computeIfAbsent(job.size(), LoadClient::events);
         Map<String, Double> before = counters();
         latenciesUs.reset();
         consumed.set(0);

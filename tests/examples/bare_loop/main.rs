@@ -1,6 +1,8 @@
-//! The least work that a broker can do: receive, check and write batches, or send them with `sendfile`. For TLS it also decrypts
-//! or encrypts them in place. `tests/bench/bare.py` compiles this file alone, and replays a benchmark's requests against it.
-#![allow(unsafe_code, reason = "the standard library has no sendfile, epoll or CRC-32C")]
+//! The least work that a broker can do: receive, check, decompress and write batches, or send them with `sendfile`. For TLS it also
+//! decrypts or encrypts them in place. `tests/bench/bare.py` compiles this program alone, and replays a benchmark's requests.
+#![allow(unsafe_code, reason = "the standard library has no sendfile, epoll, CRC-32C or dlopen")]
+
+mod decompression;
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -13,6 +15,8 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+
+use self::decompression::Samples;
 
 const USAGE: &str =
     "usage: bare_loop serve DIRECTORY BLOCK_BYTES [FOLLOWER_PORT]... | bare_loop send NAME=NUMBER...";
@@ -33,6 +37,8 @@ const FETCH_STORED: usize = 1;
 const FETCH_TAIL: usize = 2;
 const HAS_TAIL: usize = 1;
 const HAS_CIPHER: usize = 2;
+/// The higher bits of the flags are the id of the codec.
+const CODEC_SHIFT: usize = 2;
 /// The size of a TLS record, and of the tag at its end.
 const RECORD_BYTES: usize = 16 << 10;
 const TAG_BYTES: usize = 16;
@@ -229,6 +235,7 @@ struct Window<'a> {
     next_partition: usize,
     has_tail: bool,
     cipher: Option<Cipher>,
+    samples: Option<Samples>,
     followers: Vec<TcpStream>,
     rolled: &'a mpsc::SyncSender<Rolled>,
     buffer: Vec<u8>,
@@ -268,6 +275,7 @@ impl Window<'_> {
                 if unsafe { checksum(batch) } != value {
                     return Err(io::Error::other("a batch has a wrong checksum"));
                 }
+                self.samples.iter_mut().try_for_each(|samples| samples.decompress(bytes))?;
                 self.partitions[self.next_partition].append(batch, self.has_tail, self.rolled)?;
                 self.next_partition = (self.next_partition + 1) % self.partitions.len();
             }
@@ -348,10 +356,23 @@ fn serve(directory: &Path, block_bytes: usize, followers: &[usize]) -> io::Resul
         for follower in &mut followers {
             follower.write_all(&encode([topic, count, 1, 0]))?;
         }
+        let samples = match flags >> CODEC_SHIFT {
+            0 => None,
+            codec => Some(Samples::read(codec, &directory.with_file_name("samples"))?),
+        };
         let (has_tail, cipher, buffer) =
             (flags & HAS_TAIL != 0, Cipher::new(flags), vec![1; 3 * BUFFER_BYTES]);
-        Window { partitions, next_partition: 0, has_tail, cipher, followers, rolled: &rolled, buffer }
-            .run(&mut sockets)?;
+        Window {
+            partitions,
+            next_partition: 0,
+            has_tail,
+            cipher,
+            samples,
+            followers,
+            rolled: &rolled,
+            buffer,
+        }
+        .run(&mut sockets)?;
     }
 }
 
@@ -375,7 +396,7 @@ fn send_window(numbers: &HashMap<&str, usize>) -> io::Result<()> {
     let (requests, batches, batch_bytes) = (get("requests"), get("batches"), get("batch_bytes"));
     let (producers, consumers, fetches) = (get("producers"), get("consumers"), get("fetches"));
     let has_tail = requests > 0 && fetches > 0;
-    let flags = usize::from(has_tail) * HAS_TAIL + get("tls") * HAS_CIPHER;
+    let flags = usize::from(has_tail) * HAS_TAIL + get("tls") * HAS_CIPHER + (get("codec") << CODEC_SHIFT);
     let mut sockets = vec![connect(get("port"))?];
     sockets[0].write_all(&encode([get("topic"), get("partitions"), producers + consumers, flags]))?;
     while sockets.len() < producers + consumers {
