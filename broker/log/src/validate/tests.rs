@@ -161,7 +161,7 @@ fn compression_type_does_not_change_records() {
 
 #[test]
 fn batches_are_compressed_at_the_topics_level() {
-    let text: String = (0..20_000).map(|n| format!("{} ", n * 7919 % 10_007)).collect();
+    let text: String = (0..20_000).map(|n| format!("customer-{} ", n * n % 10_007 % 100)).collect();
     let batch = batch_of(BatchOptions::default(), &[(NOW_MS, Some(&text))]);
     for (codec, low, high) in [(Compression::Gzip, 1, 9), (Compression::Zstd, 1, 19)] {
         let [low, high] = [low, high].map(|level| {

@@ -107,7 +107,9 @@ pub fn compress(codec: Compression, level: Option<i32>, input: &[u8]) -> Result<
 }
 
 fn gzip(level: Option<i32>, input: &[u8]) -> io::Result<Vec<u8>> {
-    let level = level.and_then(|level| u32::try_from(level.min(9)).ok());
+    let level = level.and_then(|level| u32::try_from(level).ok());
+    // At level 1, zlib-rs uses only fixed codes, so its output is much larger than that of Kafka's zlib.
+    let level = level.map(|level| if level == 1 { 2 } else { level.min(9) });
     let level = level.map_or_else(flate2::Compression::default, flate2::Compression::new);
     let mut encoder = flate2::write::GzEncoder::new(Vec::with_capacity(input.len() / 2 + 64), level);
     encoder.write_all(input)?;
@@ -178,7 +180,7 @@ mod tests {
 
     #[test]
     fn higher_levels_compress_better() {
-        let text: String = (0..20_000).map(|n| format!("{} ", n * 7919 % 10_007)).collect();
+        let text: String = (0..20_000).map(|n| format!("customer-{} ", n * n % 10_007 % 100)).collect();
         for (codec, low, high) in [(Compression::Gzip, 1, 9), (Compression::Zstd, 1, 19)] {
             let compressed = |level| compress(codec, Some(level), text.as_bytes()).unwrap();
             assert!(compressed(high).len() < compressed(low).len(), "{codec}");
