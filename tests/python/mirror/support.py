@@ -4,6 +4,7 @@ import json
 import shlex
 import subprocess
 from collections.abc import Callable
+from typing import Any
 
 from harness.process import Process
 from harness.waiting import until
@@ -41,3 +42,17 @@ def wait_for_copy(source: Commands, target: Commands, topic: str, mirror: Proces
         return len(copied) == len(ends) and all(ours >= theirs for ours, theirs in zip(copied, ends, strict=True))
 
     until(lambda: f"{topic} ends at {ends}, not {offsets(target, topic)}\n{mirror.log_tail()}", is_copied, deadline_s, 0.2)
+
+
+def status(target: Commands, topic: str) -> dict[str, Any]:
+    done = attempt(target, f"mirror status {topic} -o json")
+    assert done.returncode in (0, 3), done.stderr
+    (found,) = json.loads(done.stdout)
+    return found
+
+
+def delete_records(side: Commands, topic: str, *starts: int) -> None:
+    partitions = [{"topic": topic, "partition": partition, "offset": start} for partition, start in enumerate(starts)]
+    (side.directory / "starts.json").write_text(json.dumps({"version": 1, "partitions": partitions}))
+    side.run("kafka-delete-records --offset-json-file starts.json")
+    assert offsets(side, topic, "earliest") == list(starts)
