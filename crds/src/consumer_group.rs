@@ -340,6 +340,7 @@ pub struct ConsumerGroupStatus {
     /// delete unread records, or a commit is beyond the end of its partition.
     /// RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic's
     /// keepKeyOrder holds partitions back.
+    /// Moved: exists while the group reads a mirror; until its first member makes it True, nothing is scaled.
     /// DeadLettersReady: the brokers can write to spec.deadLetterTopic.
     /// ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group.
     /// OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops

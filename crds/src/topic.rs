@@ -209,8 +209,8 @@ pub struct TopicStatus {
     /// Id of the topic in Kafka. It changes when the topic is deleted and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<String>,
-    /// Created if the operator created the topic, Adopted if it existed before or was restored. A resource that takes over
-    /// the topic of a deleted resource has the same origin.
+    /// Created if the operator created the topic, Adopted if it existed before, was restored or has become a mirror. A
+    /// resource that takes over the topic of a deleted resource has the same origin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<TopicOrigin>,
     /// Namespace of the deleted Topic that created the topic. If that is another namespace, Users in the namespace of this
@@ -245,7 +245,8 @@ pub struct TopicStatus {
     /// but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does
     /// not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with
     /// isolation.level=read_committed, and names it, its partition and its start. Restored: whether
-    /// the topic came from spec.restoreFrom. Paused: the annotation millrace.dev/pause: "true"
+    /// the topic came from spec.restoreFrom. Mirroring: True while the topic is a read-only mirror, and False after its
+    /// promotion. Paused: the annotation millrace.dev/pause: "true"
     /// stops the operator for this resource; if it is deleted meanwhile, the topic is kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

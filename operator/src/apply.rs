@@ -18,7 +18,7 @@ use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_e
 use crate::conditions::{LAGGING, READY, RESTORED, find};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::status::unmanageable;
-use crate::consumer_group::{self, ValidatedGroup, config, initialize, start, warnings};
+use crate::consumer_group::{self, ValidatedGroup, config, initialize, mirror, start, warnings};
 use crate::entity::EntityResource;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::ClusterMonitor;
@@ -241,6 +241,11 @@ impl Applier<'_> {
             detail.push_str("; restoreFrom has no effect, because the topic exists");
         }
         detail.extend(restore_warnings.iter().flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
+        if let Some(mirroring) =
+            outcome.topic.as_deref().filter(|topic| topic.is_mirror()).and_then(topic::mirror::condition)
+        {
+            let _ = write!(detail, "; {}", mirroring.message);
+        }
         if topic.autoscaling.is_some() {
             detail.push_str(NO_AUTOSCALING);
         }
@@ -261,7 +266,8 @@ impl Applier<'_> {
             (self.show)(&diff::group_configs(&group.id, &changes, self.color));
             problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
         }
-        if problem.is_some() || !initialize::is_due(observation) {
+        let awaits_move = mirror::awaits_move(&ConsumerGroupStatus::default(), observation);
+        if problem.is_some() || awaits_move || !initialize::is_due(observation) {
             return Ok((!changes.is_empty(), problem));
         }
         let offsets = initialize::start_offsets(self.monitor, group, observation).await?;

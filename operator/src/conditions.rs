@@ -46,6 +46,8 @@ pub(crate) const RECORDS_LOST: &str = "RecordsLost";
 pub(crate) const RECORDS_HELD: &str = "RecordsHeld";
 pub(crate) const AUTOSCALING_BLOCKED: &str = "AutoscalingBlocked";
 pub(crate) const KEY_ORDER_KEPT: &str = "KeyOrderKept";
+pub(crate) const MIRRORING: &str = "Mirroring";
+pub(crate) const MOVED: &str = "Moved";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";

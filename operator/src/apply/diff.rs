@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use millrace_client::TopicPartition;
-use millrace_metadata::config::RESTORE_FROM;
+use millrace_metadata::config::{RESTORE_FROM, is_mirror_key};
 use owo_colors::OwoColorize;
 use similar::{ChangeTag, TextDiff};
 
@@ -36,7 +36,7 @@ pub(super) fn topic(
         partitions = topic.partition_count().to_string();
         replicas = topic.replication_factor().to_string();
         let hidden = || "(hidden)".to_owned();
-        let shown = topic.configs.iter();
+        let shown = topic.configs.iter().filter(|(name, _)| !is_mirror_key(name));
         configs =
             shown.map(|(name, config)| (name.clone(), config.value.clone().unwrap_or_else(hidden))).collect();
         before = lines(partitions.clone(), replicas.clone(), &configs);

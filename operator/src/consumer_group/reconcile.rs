@@ -23,7 +23,7 @@ use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, validate};
-use super::{busy_workers, config, initialize, verdict, warnings};
+use super::{busy_workers, config, initialize, mirror, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
@@ -125,7 +125,10 @@ impl EntityResource for ConsumerGroup {
         reconciler.keep_restored_offsets(monitor, group, &observation).await?;
         let mut problem = reconciler.set_configs(monitor, group, &mut observation).await?;
         // The start depends on the configs, and members should not work without them.
-        if problem.is_none() && initialize::is_due(&observation) {
+        if problem.is_none()
+            && initialize::is_due(&observation)
+            && !mirror::awaits_move(&reconciler.status, &observation)
+        {
             problem = reconciler.initialize(monitor, group, &mut observation).await?;
         }
         if let Some(spec) = &group.reset {
@@ -256,8 +259,8 @@ impl EntityReconciler<'_, ConsumerGroup> {
         Ok(())
     }
 
-    /// A manifest that is applied again after a restore may still have an old reset, and the status that recorded it is lost.
-    /// Repeating the reset would skip or repeat records.
+    /// A manifest that is applied again after a restore or beside a mirror may still have an old reset, and the status that
+    /// recorded it is lost. Repeating the reset would skip or repeat records.
     async fn keep_restored_offsets(
         &mut self,
         monitor: &ClusterMonitor,
@@ -266,13 +269,16 @@ impl EntityReconciler<'_, ConsumerGroup> {
     ) -> Result<(), ReconcileError> {
         let is_new = self.status.group_id.is_none() && self.status.offset_reset_history.is_none();
         let backup = monitor.cluster().and_then(|cluster| cluster.backup.as_ref()?.restored_from.clone());
-        if let Some(spec) =
-            group.reset.as_ref().filter(|_| is_new && backup.is_some() && observation.exists())
-        {
+        let cause = match backup {
+            Some(_) => "the cluster was restored from a backup",
+            None if !observation.mirrors.is_empty() => "the group reads a mirror",
+            None => return Ok(()),
+        };
+
+        if let Some(spec) = group.reset.as_ref().filter(|_| is_new && observation.exists()) {
             self.update_status(reset::status_without(&self.status, spec)).await?;
             let note = format!(
-                "the cluster was restored from a backup, so the reset {} may have been applied before; to reset the offsets, set \
-                 a new id",
+                "{cause}, so the reset {} may have been applied before; to reset the offsets, set a new id",
                 spec.id
             );
             self.warn("ResetSkipped", note).await;
@@ -458,7 +464,9 @@ impl EntityReconciler<'_, ConsumerGroup> {
         reset: Option<&ResetState>,
         start_known: Option<ConditionStatus>,
     ) -> Result<(Option<i32>, Option<Problem>), ReconcileError> {
-        let Some(spec) = &group.autoscaling else {
+        let Some(spec) =
+            group.autoscaling.as_ref().filter(|_| !mirror::awaits_move(&self.status, observation))
+        else {
             self.controller.scaling.lock().remove(&self.key);
             return Ok((None, None));
         };

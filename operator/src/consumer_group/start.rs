@@ -11,8 +11,8 @@ use millrace_client::{ClientError, GroupTopic};
 use millrace_crds::{Condition, ConsumerGroupStatus};
 use millrace_metadata::config::EARLIEST_TOPICS;
 
-use super::ValidatedGroup;
-use crate::conditions::{START_KNOWN, find, is_false, is_true, is_unknown};
+use super::{ValidatedGroup, mirror};
+use crate::conditions::{MOVED, START_KNOWN, find, is_false, is_true, is_unknown};
 use crate::kafka::configs::{ConfigChange, diff};
 use crate::kafka::connect::error_text;
 use crate::kafka::groups::{self, GroupObservation, NextRecord, STABLE};
@@ -38,11 +38,12 @@ pub(crate) fn is_managed(
     status: &ConsumerGroupStatus,
     seen: &GroupObservation,
 ) -> bool {
-    if group.is_share || group.configs.contains_key(EARLIEST_TOPICS) {
+    if group.is_share || group.configs.contains_key(EARLIEST_TOPICS) || mirror::awaits_move(status, seen) {
         return false;
     }
     let is_included = status.group_id.is_none()
         || find(&status.conditions, START_KNOWN).is_some()
+        || find(&status.conditions, MOVED).is_some()
         || seen.listed_topics().next().is_some()
         || seen.counted().any(|(_, position)| position.committed.is_some());
     group.autoscaling.is_some() || group.topics.is_some() && is_included

@@ -5,9 +5,9 @@ use millrace_client::TopicPartition;
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, WorstPartition};
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 
-use super::ValidatedGroup;
 use super::reset::{ResetState, is_outdated, status_after, status_without, unmet_offset};
 use super::validate::ValidatedReset;
+use super::{ValidatedGroup, mirror};
 use crate::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true,
     is_unknown, set_conditions,
@@ -54,6 +54,7 @@ pub fn status(before: &ConsumerGroupStatus, input: &StatusInput<'_>, now: Timest
     conditions.extend(lagging(input, before, now));
     conditions.extend(dead_letters_ready(group, observation));
     conditions.extend(consumer_refused(input, before));
+    conditions.extend(mirror::moved(before, observation));
     let mut after = before.clone();
     if let (Some(reset), Some(state)) = (&group.reset, input.reset) {
         after = status_after(before, reset, state, now);
@@ -203,6 +204,10 @@ fn lagging(input: &StatusInput<'_>, before: &ConsumerGroupStatus, now: Timestamp
     let (limits, observation) = (&input.group.max_lag, input.observation);
     if limits.records.is_none() && limits.seconds.is_none() {
         return None;
+    }
+    // Imported commits stay at the end of a mirror that catches up, where the records can be days old.
+    if mirror::awaits_move(before, observation) {
+        return Some(is_unknown(LAGGING, mirror::NOT_MOVED, "maxLag applies once the group has moved"));
     }
     let unknown = unknown_partitions(observation);
     let Some(records) = observation.lag_records_min().or(unknown.as_ref().map(|_| 0)) else {

@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use millrace_crds::BrokerClusterSpec;
 use millrace_metadata::config::{
-    BrokerKey, ConfigMap, classify_broker_key, is_disabled, validate_topic_configs,
+    BrokerKey, ConfigMap, classify_broker_key, is_disabled, is_mirror_key, validate_topic_configs,
 };
 use serde_json::{Map, Value, json};
 
@@ -53,6 +53,9 @@ pub(super) fn of_brokers(kafka: &mut Source<'_>, has_security: bool, is_takeover
 
 pub(super) fn of_topic(topic: &mut Source<'_>) -> Value {
     convert(topic, "spec.config", |name, value| {
+        if is_mirror_key(name) {
+            return Some("only millrace mirror sets it".to_owned());
+        }
         validate_topic_configs(&ConfigMap::unit(name.to_owned(), value.to_owned()))
             .err()
             .map(|error| error.to_string())

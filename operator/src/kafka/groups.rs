@@ -14,6 +14,7 @@ use super::record_times::RecordTimes;
 use super::topics::{self, count, ignore_unknown_topic, single_result};
 
 mod configs;
+mod mirrors;
 mod observation;
 mod share;
 
@@ -38,6 +39,7 @@ pub async fn observe(
             describe(admin, ids.clone()),
             admin.list_offsets_of_groups(ids.clone()),
             admin.list_group_topics(ids),
+            admin.describe_features(),
             partition_counts(admin, queries.iter().flat_map(GroupQuery::named_topics).cloned().collect())
         )
     };
@@ -46,9 +48,9 @@ pub async fn observe(
         ShareGroups::read(admin, queries),
         configs(admin, ids(queries, |query| query.has_configs))
     );
-    let (groups, offsets, topics, mut counts) = match responses {
-        Ok((groups, offsets, topics, counts)) => {
-            (groups, BTreeMap::from_iter(offsets), BTreeMap::from_iter(topics), counts)
+    let (groups, offsets, topics, features, mut counts) = match responses {
+        Ok((groups, offsets, topics, (features, _), counts)) => {
+            (groups, BTreeMap::from_iter(offsets), BTreeMap::from_iter(topics), features, counts)
         }
         Err(error) => return queries.iter().map(|_| Err(error.clone())).collect(),
     };
@@ -83,6 +85,9 @@ pub async fn observe(
             Ok(seen)
         })
         .collect();
+    if let Err(error) = mirrors::add(admin, &features, &mut observations).await {
+        observations.fill(Err(error));
+    }
     add_log_offsets(admin, &mut observations).await;
     add_next_records(admin, &mut observations, times).await;
     observations

@@ -7,7 +7,7 @@ use millrace_client::{
     Admin, AlterConfigOp, ClientError, ConfigResource, ConfigSource, CreatedTopic, DescribeConfigsOptions,
     NewPartitions, NewTopic, Reassignment, ResourceKind, ResultsByKey, TopicPartition, TopicScope, TopicView,
 };
-use millrace_metadata::config::{HELD_PARTITIONS, Hold};
+use millrace_metadata::config::{HELD_PARTITIONS, Hold, MIRROR_STATE, MirrorState};
 use millrace_protocol::ErrorCode;
 
 use super::configs::{Configs, set_at};
@@ -66,6 +66,15 @@ impl TopicObservation {
     /// The config `held.partitions`, even if its deadline has passed.
     pub(crate) fn hold(&self) -> Option<Hold> {
         Hold::parse(self.configs.get(HELD_PARTITIONS)?.value.as_ref()?)
+    }
+
+    /// The state of a mirror, also after its promotion.
+    pub(crate) fn mirror_state(&self) -> Option<MirrorState> {
+        MirrorState::parse(self.configs.get(MIRROR_STATE)?.value.as_ref()?)
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.mirror_state().is_some_and(|state| state.is_read_only())
     }
 
     /// Replicas of the partition with the fewest.

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use millrace_crds::{Topic, TopicAutoscaling};
 
-use super::ValidatedTopic;
 use super::autoscale::{Expansion, Load, by_bytes};
 use super::guards::reducible_lag;
+use super::{ValidatedTopic, mirror};
 use crate::api::error::ReconcileError;
 use crate::entity::EntityReconciler;
 use crate::kafka::monitor::ClusterMonitor;
@@ -37,7 +37,9 @@ impl EntityReconciler<'_, Topic> {
             self.controller.scaling.lock().remove(&self.key);
         }
         let Some(current) = current else { return Ok(growth) };
-        if let Some(to) = topic.partitions.filter(|to| *to > current.partition_count()) {
+        if current.is_mirror() {
+            growth.blocked = topic.autoscaling.as_ref().map(|_| mirror::cannot_grow(current));
+        } else if let Some(to) = topic.partitions.filter(|to| *to > current.partition_count()) {
             growth.refused = problem_of(self.hold_partitions(monitor, &topic.name, current, to).await)?.err();
         } else if let Some(spec) = &topic.autoscaling {
             match problem_of(self.autoscale(monitor, topic, spec, current).await)? {

@@ -7,6 +7,7 @@ pub mod creators;
 mod growth;
 mod guards;
 mod key_order;
+pub(crate) mod mirror;
 pub mod plan;
 pub mod reconcile;
 pub mod status;

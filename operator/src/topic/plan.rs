@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use millrace_client::{Assignment, BrokerNode, NewTopic, Placement, TopicPartition};
 use millrace_crds::TopicOrigin;
-use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM};
+use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM, is_mirror_key};
 
-use super::ValidatedTopic;
+use super::{ValidatedTopic, mirror};
 use crate::kafka::configs::{ConfigChange, diff};
 use crate::kafka::throttle;
 use crate::kafka::topics::TopicObservation;
@@ -72,6 +72,11 @@ pub fn plan(
     }
     let from = current.partition_count();
     match topic.partitions.max(demanded) {
+        Some(to) if to > from && current.is_mirror() => {
+            let mut problem = mirror::cannot_grow(current);
+            problem.message += &format!("; set partitions to {from}, or it grows to {to} at that moment");
+            plan.problems.push(problem);
+        }
         Some(to) if to > from => plan.changes.push(TopicChange::AddPartitions { from, to }),
         Some(to) if to < from && topic.autoscaling.is_none() => {
             let message = format!(
@@ -82,8 +87,9 @@ pub fn plan(
         }
         _ => {}
     }
-    let configs =
-        diff(&topic.configs, &current.configs).into_iter().filter(|change| change.name != CREATOR_NAMESPACE);
+    let configs = diff(&topic.configs, &current.configs)
+        .into_iter()
+        .filter(|change| change.name != CREATOR_NAMESPACE && !is_mirror_key(&change.name));
     let is_temporary = |change: &ConfigChange| {
         change.name == HELD_PARTITIONS || throttle::REPLICAS.contains(&change.name.as_str())
     };
@@ -146,6 +152,7 @@ impl fmt::Display for TopicChange {
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
+    use millrace_metadata::config::{MIRROR_STATE, MirrorPhase, MirrorState};
 
     use super::*;
     use crate::kafka::configs::{Config, ConfigType};
@@ -291,6 +298,31 @@ mod tests {
             expect![
                 "TooManyReplicas: the topic has 2 replicas instead of 1, and was not created by this Topic, so they are kept; set replicationFactor to 2, or remove replicas with kafka-reassign-partitions"
             ],
+        );
+    }
+
+    #[test]
+    fn a_mirror_keeps_its_state_and_grows_only_after_its_promotion() {
+        let mirror = |phase| {
+            let mut state = MirrorState::new("cluster".into(), "topic".into(), 2);
+            state.phase = phase;
+            let text = state.to_string();
+            Some((topic(2, &[1], &[(MIRROR_STATE, text.as_str(), ConfigType::Text)]), None))
+        };
+        check(TopicOrigin::Created, "partitions: 2", mirror(MirrorPhase::Copying), expect![""]);
+        check(
+            TopicOrigin::Adopted,
+            "partitions: 4",
+            mirror(MirrorPhase::Stopped),
+            expect![
+                "MirrorCannotGrow: the topic is a mirror, and keeps the 2 partitions of its source until it is promoted; set partitions to 2, or it grows to 4 at that moment"
+            ],
+        );
+        check(
+            TopicOrigin::Adopted,
+            "partitions: 4",
+            mirror(MirrorPhase::Promoted),
+            expect!["partitions increased from 2 to 4"],
         );
     }
 

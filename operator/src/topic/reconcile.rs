@@ -12,7 +12,6 @@ use tokio::sync::Semaphore;
 
 use super::apply::{ApplyOutcome, Creation, apply_with_warnings};
 use super::autoscale::{Demand, Expansion};
-use super::creators;
 use super::growth::Growth;
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
 use super::status::{
@@ -21,9 +20,10 @@ use super::status::{
     status, with_creator,
 };
 use super::validate::{ValidatedTopic, topic_name, validate};
+use super::{creators, mirror};
 use crate::api::error::ReconcileError;
 use crate::conditions::{
-    AUTOSCALING_BLOCKED, FAULT_TOLERANT, HANGING_TRANSACTION, READY, RESTORED, RESTORING, find,
+    AUTOSCALING_BLOCKED, FAULT_TOLERANT, HANGING_TRANSACTION, MIRRORING, READY, RESTORED, RESTORING, find,
     has_new_reason, is_true, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
@@ -40,6 +40,8 @@ const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
 const HOLD_PERIOD: Duration = Duration::from_secs(3);
 /// Requeue delay while the cluster has too few brokers. No event reports a new one.
 const BROKERS_PERIOD: Duration = Duration::from_secs(15);
+/// Requeue delay of a mirror. Its phase is in a config, which the monitor reads only once a minute.
+const MIRROR_PERIOD: Duration = Duration::from_secs(10);
 /// How long to wait until a change is visible in the brokers' metadata.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Requeue delay while a created topic is not visible yet.
@@ -108,6 +110,7 @@ impl EntityResource for Topic {
             reconciler.take_over(current).await?;
             reconciler.recall_creator(monitor.admin(), current).await?;
             reconciler.status.origin = origin_of_existing(&reconciler.status, &current.id);
+            mirror::adopt(&mut reconciler.status, current, &reconciler.key.namespace);
         }
         reconciler.check_scope(current.is_none() || reconciler.object.has_created(&reconciler.status))?;
         let origin = match &current {
@@ -168,6 +171,14 @@ impl EntityResource for Topic {
             blocked,
             generation,
         );
+        let mirroring = outcome.topic.as_deref().and_then(mirror::condition);
+        replace_condition(
+            &mut status.conditions,
+            &reconciler.status.conditions,
+            MIRRORING,
+            mirroring,
+            generation,
+        );
         // The monitor does not report the end of a transaction that only an earlier operator has seen.
         let is_unconfirmed = hanging.is_none() && find(&status.conditions, HANGING_TRANSACTION).is_some();
         reconciler.publish_events(&topic.name, &outcome, expansion.as_ref(), &status).await;
@@ -183,6 +194,7 @@ impl EntityResource for Topic {
         let period = match outcome.topic {
             None if outcome.problems.is_empty() => CREATING_PERIOD,
             _ if is_held => HOLD_PERIOD,
+            Some(ref observed) if observed.is_mirror() => MIRROR_PERIOD,
             _ if is_unconfirmed || outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
             _ if topic.autoscaling.is_some() => AUTOSCALING_PERIOD,
             _ => RESYNC_PERIOD,
@@ -338,6 +350,12 @@ impl EntityReconciler<'_, Topic> {
             && has_new_reason(&self.status.conditions, hanging)
         {
             self.warn(HANGING_TRANSACTION, hanging.message.clone()).await;
+        }
+        if let Some(stopped) =
+            find(&status.conditions, MIRRORING).filter(|mirroring| mirroring.reason == mirror::STOPPED)
+            && has_new_reason(&self.status.conditions, stopped)
+        {
+            self.warn("MirrorStopped", stopped.message.clone()).await;
         }
         if outcome.error.is_none() {
             let ready = find(&status.conditions, READY)

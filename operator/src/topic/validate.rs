@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{TopicAutoscaling, TopicRestore, TopicSpec};
-use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM};
+use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM, is_mirror_key};
 use millrace_metadata::controller::validate_topic_name;
 use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, is_internal_topic};
 
@@ -88,6 +88,13 @@ fn configs(spec: &TopicSpec) -> Result<BTreeMap<String, Option<String>>, Problem
         // It would let a Topic of another namespace read any topic of the backup.
         if name == RESTORE_FROM {
             return Err(Problem::new("InvalidConfig", format!("config: use restoreFrom instead of {name}")));
+        }
+        // The operator's rights would let any Topic promote a mirror, or ask for a topic of the source.
+        if is_mirror_key(name) {
+            return Err(Problem::new(
+                "InvalidConfig",
+                format!("config: remove {name}, which only millrace mirror sets"),
+            ));
         }
         let value = value.as_ref().map(|value| value.config_value(name)).transpose();
         let value = value.map_err(|message| Problem::new("InvalidConfig", format!("config: {message}")))?;

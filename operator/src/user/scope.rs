@@ -60,6 +60,9 @@ impl Scope<'_> {
             ResourceKind::TOPIC if name == millrace_schemas::TOPIC => {
                 "belongs to the cluster's schema registry".to_owned()
             }
+            ResourceKind::TOPIC if name == millrace_protocol::mirror::REPORTS_TOPIC => {
+                "belongs to the cluster's mirrors".to_owned()
+            }
             ResourceKind::TOPIC if is_literal && (self.has_created)(name) => return None,
             ResourceKind::TOPIC if is_literal => {
                 format!("was not created by a Topic in namespace {namespace}")

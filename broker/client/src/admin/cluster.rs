@@ -1,5 +1,7 @@
 //! Brokers, log directories, API versions, the metadata quorum, and settings.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use millrace_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
@@ -264,6 +266,32 @@ impl Admin {
             described.extend(response.await?);
         }
         Ok(described)
+    }
+
+    /// One setting of many topics, by topic. Leaves out the topics that have no value, do not exist or may not be described.
+    ///
+    /// # Errors
+    /// If no broker is reachable.
+    pub async fn topic_setting(
+        &self,
+        topics: Vec<String>,
+        key: &str,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
+        let resources = Vec::from_iter(topics.into_iter().map(|resource_name| DescribeConfigsResource {
+            resource_type: ResourceKind::Topic.code(),
+            resource_name,
+            configuration_keys: Some(vec![key.to_owned()]),
+        }));
+        let request = |_| DescribeConfigsRequest { resources: resources.clone(), ..Default::default() };
+
+        self.send(Target::Any, request, |response| {
+            let values = response.results.into_iter().filter_map(|result| {
+                let value = result.configs.into_iter().find(|config| config.name == key)?.value?;
+                (!value.is_empty()).then_some((result.resource_name, value))
+            });
+            Ok(values.collect())
+        })
+        .await
     }
 
     /// Changes individual settings (KIP-339).

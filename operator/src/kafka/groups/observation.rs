@@ -64,6 +64,8 @@ pub struct GroupObservation {
     pub share: Option<ShareSupport>,
     /// What the coordinator of a consumer group knows about its topics; `None` from Kafka and earlier versions.
     pub topics: Option<Vec<GroupTopic>>,
+    /// The topics whose lag counts, and that are mirrors before their promotion.
+    pub mirrors: BTreeSet<Arc<str>>,
 }
 
 /// What the cluster allows a share group.
