@@ -1053,3 +1053,49 @@ tests:
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracebackupdiverged
       - eval_time: 80m
         alertname: MillraceBackupDiverged
+
+  - name: Mirrors are healthy, recover by themselves, or need attention
+    interval: 1m
+    input_series:
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="healthy", problem="stopped"}
+        values: 0x30
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="restarted", problem="silent"}
+        values: 0x6 1x3 0x20
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="bursts", problem="lagging"}
+        values: 1x3 0 1x3 0 1x3 0x16
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="truncated", problem="stopped"}
+        values: 1x15 stale
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1", topic="truncated", problem="stopped"}
+        values: 1x15 stale
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="abandoned", problem="silent"}
+        values: 1x15 0x15
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="slow", problem="lagging"}
+        values: 0x30
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1", topic="slow", problem="lagging"}
+        values: 1x15 0x15
+      - series: millrace_mirror_problem{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="promoted", problem="late_records"}
+        values: 1x15 stale
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceMirrorFailing
+      - eval_time: 10m
+        alertname: MillraceMirrorFailing
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, topic: truncated, problem: stopped, severity: warning }
+            exp_annotations:
+              summary: "the mirror truncated of a/main needs attention: stopped"
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemirrorfailing
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, topic: abandoned, problem: silent, severity: warning }
+            exp_annotations:
+              summary: "the mirror abandoned of a/main needs attention: silent"
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemirrorfailing
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, topic: slow, problem: lagging, severity: warning }
+            exp_annotations:
+              summary: "the mirror slow of a/main needs attention: lagging"
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemirrorfailing
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, topic: promoted, problem: late_records, severity: warning }
+            exp_annotations:
+              summary: "the mirror promoted of a/main needs attention: late_records"
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemirrorfailing
+      - eval_time: 20m
+        alertname: MillraceMirrorFailing

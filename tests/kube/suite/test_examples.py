@@ -34,7 +34,7 @@ def kafka(operator, shell):
 
 def test_every_example_is_tested_and_listed():
     names = {path.name for path in EXAMPLES.glob("*.yaml")}
-    tests = "".join((REPOSITORY / "tests" / "kube" / "suite" / name).read_text() for name in ["test_examples.py", "test_backup.py"])
+    tests = "".join((REPOSITORY / "tests" / "kube" / "suite" / name).read_text() for name in ["test_examples.py", "test_backup.py", "test_mirror.py"])
     assert set(re.findall(r'example\("(\S+)"\)', tests)) == names
     assert set(re.findall(r"^\| \[(\S+\.yaml)\]", (EXAMPLES / "README.md").read_text(), re.MULTILINE)) == names
 

@@ -710,6 +710,14 @@ spec:
           annotations:
             summary: 'a restore in {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} makes no progress, and its topics have no backup'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracerestorestalled
+        - alert: MillraceMirrorFailing
+          expr: max by (namespace, app_kubernetes_io_instance, topic, problem) (millrace_mirror_problem) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'the mirror {{ $labels.topic }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} needs attention: {{ $labels.problem }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemirrorfailing
         - alert: MillraceProduceFailing
           expr: >-
             sum by (namespace, app_kubernetes_io_instance, topic) (rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]))
