@@ -195,9 +195,9 @@ def test_the_registry_leaves_a_mirror_alone(node: Commands) -> None:
     schemas = mirror(node, "_schemas", {"cleanup.policy": "compact"})
     with pytest.raises(AssertionError, match="only follows"):
         node.register("rows-value", avro_record(id="int"))
-    assert "read-only mirror" in node.error("config set cluster schema.registry.mode=write")
+    assert "read-only mirror" in node.error("config set broker default schema.registry.mode=write")
     assert schemas.promote() == 0
-    node.run("config set cluster schema.registry.mode=write")
+    node.run("config set broker default schema.registry.mode=write")
     value = node.register("rows-value", avro_record(id="int")).to_bytes(5) + b"\x0e"
 
     for name, is_foreign in [("rows", False), ("foreign", True)]:
@@ -238,7 +238,7 @@ def test_compaction_and_retention_work_beyond_huge_gaps(node: Commands) -> None:
     topic = mirror(node, configs={"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "1"})
     start = 3 * SPAN
     assert topic.append(0, *(batch(number * SPAN, gap=SPAN) for number in range(3))) == (0, start)
-    node.run(f"topics trim orders:0 --before {start} --yes")
+    assert topic.trim(start) == 0
     assert topic.append(start, batch(start, b"old", b"new", gap=10)) == (0, start + 12)
     assert topic.append(start + 12, batch(start + 12, b"open", gap=SPAN - 1, producer=1, attributes=TRANSACTIONAL)).code == 0
     until("only the last committed value is left", lambda: committed(node) == [start + 11])

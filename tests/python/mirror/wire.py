@@ -91,6 +91,9 @@ class Topic:
         response = self.call(37, 0, struct.pack(">i", 1) + string(self.name) + struct.pack(">iii?", count, -1, 20_000, False))
         return int.from_bytes(response[10 + len(self.name) :][:2])
 
+    def trim(self, offset: int) -> int:
+        return int.from_bytes(self.call(21, 0, struct.pack(">i", 1) + string(self.name) + struct.pack(">iiqi", 1, 0, offset, 20_000))[-2:])
+
     def produce(self, records: bytes, partition: int = 0, acks: int = -1, timeout_ms: int = 10_000) -> Answer:
         self.id = self.id or self.find_id()
         head = b"\0\0" + struct.pack(">hi", acks, timeout_ms) + b"\2" + self.id + b"\2" + struct.pack(">i", partition)
