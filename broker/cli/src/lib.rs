@@ -11,7 +11,9 @@ mod properties;
 
 pub use arguments::without_secrets;
 pub use clap_complete::CompleteEnv;
-pub use commands::{CliCommand, ProfilesCommand, QueuesCommand, ScheduledCommand, usage_error_text};
+pub use commands::{
+    CliCommand, MirrorCommand, ProfilesCommand, QueuesCommand, ScheduledCommand, usage_error_text,
+};
 pub use io::{Captured, Io};
 pub use kafka::{Tool, run_tool};
 pub use millrace_client::config::file::{parse_properties, unescape};

@@ -33,6 +33,7 @@ mod health;
 mod holds;
 mod logs;
 mod migrate;
+mod mirror;
 mod offsets;
 mod passwords;
 pub(crate) mod payload;
@@ -68,6 +69,7 @@ use serde_json::Value;
 
 use crate::io::Io;
 pub use failure::usage_error_text;
+pub use mirror::MirrorCommand;
 pub use profiles::ProfilesCommand;
 pub use queues::QueuesCommand;
 pub use scheduled::ScheduledCommand;

@@ -11,8 +11,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use millrace_cli::{
-    CliCommand, CompleteEnv, Io, ProfilesCommand, QueuesCommand, ScheduledCommand, Tool, usage_error_text,
-    without_secrets,
+    CliCommand, CompleteEnv, Io, MirrorCommand, ProfilesCommand, QueuesCommand, ScheduledCommand, Tool,
+    usage_error_text, without_secrets,
 };
 
 const VERSION: &str = if cfg!(quick_build) {
@@ -58,6 +58,12 @@ enum Command {
         after_help = "Examples:\n  millrace scheduled add jobs 'remind 7' --in 2h\n  millrace scheduled list jobs"
     )]
     Scheduled(Box<ScheduledCommand>),
+    /// Keep a live copy of another cluster's topics and group positions, and switch over to it
+    #[command(alias = "mirrors")]
+    #[command(
+        after_help = "Examples:\n  millrace mirror run old 'orders*' --source-profile old\n  millrace mirror status\n  millrace mirror promote orders"
+    )]
+    Mirror(Box<MirrorCommand>),
     /// Save connections to clusters, and switch between them
     #[command(alias = "profile")]
     #[command(
@@ -100,6 +106,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::RecoverQuorum(recover) }) => recover.run(),
         Ok(Arguments { command: Command::Certs(certs) }) => certs.run(),
         Ok(Arguments { command: Command::Queues(command) }) => command.run(&mut Io::standard()).into(),
+        Ok(Arguments { command: Command::Mirror(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Scheduled(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Profiles(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Cli(command) }) => command.run(&mut Io::standard()).into(),

@@ -131,7 +131,11 @@ async fn run_check(
         }
         properties.iter().flat_map(|text| text.lines()).for_each(|line| screen.line(line));
     }
-    if blocking == 0 { Ok(()) } else { Err(Failure::silent(BLOCKED)) }
+    if blocking == 0 {
+        return Ok(());
+    }
+    screen.note("`millrace mirror run` copies topics and group positions to a separate cluster instead, and only reads this one");
+    Err(Failure::silent(BLOCKED))
 }
 
 fn journal_of(reader: Option<&Reader>, screen: &mut Screen<'_>) -> State {

@@ -246,6 +246,9 @@ async fn warn_of_groups(
         screen.note(
             "with --to earliest, the group reads all records again instead; a queue also needs --queue",
         );
+        screen.note(
+            "unlike a copy, `millrace mirror run` keeps the offsets and the positions of consumer groups",
+        );
     }
     if let Some(reason) = readers.unknown {
         screen.warn(format!(

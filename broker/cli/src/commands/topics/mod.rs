@@ -7,7 +7,7 @@ mod describe;
 mod file;
 mod list;
 mod schemas;
-mod settings;
+pub(super) mod settings;
 mod trim;
 mod writer;
 

@@ -12,7 +12,7 @@ use crate::commands::session::Session;
 use crate::commands::target::value;
 
 /// The settings that decide which records a topic accepts and keeps. Others, such as `min.insync.replicas`, depend on the cluster.
-const COPIED_SETTINGS: [&str; 9] = [
+pub(crate) const COPIED_SETTINGS: [&str; 9] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",

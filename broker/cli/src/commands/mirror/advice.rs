@@ -1,0 +1,53 @@
+//! The commands that help after a stop, an interrupted promotion, or late records.
+
+use millrace_metadata::config::MirrorPhase;
+
+use super::report::Report;
+
+/// A name as one word of a suggested command. A group can have any name.
+pub(super) fn shell_word(name: &str) -> String {
+    let is_plain =
+        !name.is_empty() && name.chars().all(|letter| letter.is_alphanumeric() || "._-".contains(letter));
+    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}
+
+pub(super) fn advice(topic: &str, phase: MirrorPhase, report: Option<&Report>) -> Vec<String> {
+    match phase {
+        MirrorPhase::Copying if report.is_some_and(|report| report.groups.is_empty()) => {
+            vec!["the source shows no group of this topic; if there are some, its login needs Describe on them".to_owned()]
+        }
+        MirrorPhase::Stopped => vec![
+            format!(
+                "to keep what is copied and abandon the source, run `millrace mirror promote {topic} --force`"
+            ),
+            format!(
+                "to begin again, first stop each group that has moved and save its positions with `millrace kafka-consumer-groups \
+                 --bootstrap-server TARGET --group GROUP --topic {topic} --reset-offsets --to-current --dry-run --export`; then run \
+                 `millrace topics delete {topic}`"
+            ),
+        ],
+        MirrorPhase::Sealed => {
+            vec![format!("if the promotion was interrupted, run `millrace mirror promote {topic}` again")]
+        }
+        MirrorPhase::Promoted => report.map(|report| for_late_records(topic, report)).unwrap_or_default(),
+        _ => Vec::new(),
+    }
+}
+
+fn for_late_records(topic: &str, report: &Report) -> Vec<String> {
+    let late = report.partitions.iter().filter(|progress| progress.lag() > Some(0));
+    let mut lines = Vec::from_iter(late.map(|progress| {
+        format!(
+            "to add the late records of partition {0}, run `millrace topics copy {topic}:{0} {topic} --from {1} --append \
+             --ignore-schemas --profile SOURCE --target-profile TARGET`",
+            progress.partition, progress.end
+        )
+    }));
+    if !lines.is_empty() {
+        lines.push(format!(
+            "added records follow newer ones, so a key can get an old value; to end this warning, stop the source's producers \
+             and run `millrace config unset topic {topic} mirror.source`"
+        ));
+    }
+    lines
+}

@@ -1,0 +1,111 @@
+//! The compacted topic on the target that has the last report of each mirror.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use millrace_client::{Admin, Header, NewTopic, TopicPartition};
+use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression};
+use millrace_protocol::{ErrorCode, Uuid};
+
+use super::report::Report;
+use super::requests::{Side, Write, write_to_leaders};
+use crate::commands::failure::Failure;
+use crate::commands::units;
+
+pub(super) const TOPIC: &str = millrace_protocol::mirror::REPORTS_TOPIC;
+const BATCH_BYTES: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// Readers start at the beginning, so old reports must go soon.
+const SETTINGS: [(&str, &str); 8] = [
+    ("cleanup.policy", "compact"),
+    ("compression.type", "producer"),
+    ("max.message.bytes", "16777216"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("min.cleanable.dirty.ratio", "0.1"),
+    ("min.compaction.lag.ms", "0"),
+    ("segment.bytes", "33554432"),
+    ("segment.ms", "60000"),
+];
+
+pub(super) fn new_topic(replication_factor: Option<i16>) -> NewTopic {
+    let configs = SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    NewTopic {
+        name: TOPIC.to_owned(),
+        num_partitions: Some(1),
+        replication_factor,
+        configs,
+        ..NewTopic::default()
+    }
+}
+
+pub(super) struct Journal {
+    admin: Admin,
+    partition: TopicPartition,
+    topic_id: Uuid,
+    next_offset: i64,
+    /// Tells this writer's records from those of other processes.
+    writer: [Header; 1],
+}
+
+impl Journal {
+    pub(super) fn new(admin: Admin) -> Self {
+        let id = Bytes::from(fastrand::u64(..).to_string());
+        let writer = [Header { key: Bytes::from_static(b"writer"), value: Some(id) }];
+        Self { admin, partition: TopicPartition::new(TOPIC, 0), topic_id: Uuid::ZERO, next_offset: 0, writer }
+    }
+
+    /// By topic, the last report that others have written since the previous call.
+    pub(super) async fn read(&mut self) -> Result<BTreeMap<String, Report>, Failure> {
+        let failed = |error| Side::Target.failure(TOPIC, error);
+        let topic = match self.admin.describe_topics(vec![TOPIC.to_owned()]).await.map_err(failed)?.pop() {
+            Some((_, Ok(topic))) => topic,
+            Some((_, Err(error))) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                return Err(failed(error));
+            }
+            _ => return Ok(BTreeMap::new()),
+        };
+        let end = self.admin.end_offset(&self.partition).await.map_err(failed)?;
+        let mut offset = if topic.id == self.topic_id { self.next_offset.min(end) } else { 0 };
+
+        let mut values = BTreeMap::new();
+        while offset < end {
+            let batches = self.admin.read_batches(&self.partition, offset).await.map_err(failed)?;
+            offset = batches.last().map_or(end, |batch| batch.header.next_offset());
+            let records = batches.iter().flat_map(|batch| batch.records(DECOMPRESSED_BYTES_MAX)).flatten();
+            for record in records.flatten().filter(|record| record.headers != self.writer) {
+                let topic = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
+                values.insert(topic, record.value.unwrap_or_default().to_vec());
+            }
+        }
+
+        self.topic_id = topic.id;
+        self.next_offset = offset;
+        Ok(values
+            .into_iter()
+            .filter_map(|(topic, value)| Some((topic, serde_json::from_slice(&value).ok()?)))
+            .collect())
+    }
+
+    /// Appends reports to the topic that [`Journal::read`] has found.
+    pub(super) async fn write(&mut self, reports: &[(&str, &Report)]) -> Result<(), Failure> {
+        let mut reports = reports.iter().peekable();
+        while reports.peek().is_some() {
+            let mut batch =
+                BatchBuilder::new(BatchOptions { compression: Compression::Lz4, ..BatchOptions::default() });
+            while let Some((topic, report)) = reports.next_if(|_| batch.size_bytes() < BATCH_BYTES) {
+                let value = serde_json::to_vec(report).map_err(|error| Failure::new(error.to_string()))?;
+                batch.append(units::now_ms(), Some(topic.as_bytes()), Some(&value), &self.writer);
+            }
+
+            let count = batch.count() as i64;
+            let records = batch.build().map_err(|error| Failure::new(error.to_string()))?;
+            let write = Write { partition: self.partition.clone(), topic_id: self.topic_id, records };
+            for offset in write_to_leaders(&self.admin, vec![write]).await.into_values() {
+                if offset.map_err(|error| Side::Target.failure(TOPIC, error))? == self.next_offset {
+                    self.next_offset += count;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,74 @@
+//! `millrace mirror`: read-only copies of another cluster's topics, with the same offsets.
+//!
+//! Only the process of `run` knows the source. It writes a `report` of each topic to the `journal` on the target, from which
+//! `status` and `promote` derive the `blockers` of a promotion.
+
+mod advice;
+mod blockers;
+mod journal;
+mod process;
+mod promote;
+mod report;
+mod requests;
+mod seal;
+mod state;
+mod status;
+
+use clap::{Args, Subcommand};
+
+use super::Connected;
+use super::failure::Failure;
+use super::screen::Screen;
+use super::session::{RetryLimit, Session};
+use crate::io::Io;
+
+/// Exit status if a mirror needs attention, or cannot be promoted.
+const BLOCKED: u8 = 3;
+
+/// The arguments of `millrace mirror`.
+#[derive(Debug, Clone, Args)]
+pub struct MirrorCommand {
+    #[command(flatten)]
+    command: Connected<MirrorArgs>,
+}
+
+impl MirrorCommand {
+    /// Runs the command and returns the exit status.
+    #[must_use]
+    pub fn run(self, io: &mut Io) -> u8 {
+        self.command.run(io, |_| RetryLimit::Call, run)
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+struct MirrorArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Action {
+    /// Copy topics and the positions of their groups from another cluster, until interrupted
+    #[command(after_help = examples![
+        "millrace mirror run old 'orders*' --source-bootstrap-server kafka:9092",
+        "millrace mirror run old '*' _schemas --source-profile old",
+    ])]
+    Run(Box<process::RunArgs>),
+    /// Show the lag and the groups of mirrors, and what blocks their promotion
+    #[command(after_help = examples!["millrace mirror status", "millrace mirror status orders -o json"])]
+    Status(status::StatusArgs),
+    /// Turn mirrors into ordinary topics, once their applications have left the source
+    #[command(after_help = examples![
+        "millrace mirror promote orders",
+        "millrace mirror promote 'orders*' --use-target billing",
+    ])]
+    Promote(promote::PromoteArgs),
+}
+
+async fn run(session: &Session, args: MirrorArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    match args.action {
+        Action::Run(args) => Box::pin(process::run(session, *args, screen)).await,
+        Action::Status(args) => Box::pin(status::run(session, &args, screen)).await,
+        Action::Promote(args) => Box::pin(promote::run(session, &args, screen)).await,
+    }
+}

@@ -1,0 +1,268 @@
+//! Copies the partitions that have the same two leaders. One fetch runs while the previous one is appended.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use millrace_client::IsolationLevel;
+use millrace_protocol::ErrorCode;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::batches::fit;
+use super::link::{FetchResults, Fetched, Link, Wanted};
+use super::resume::resume;
+use super::shared::{Fault, Partition, Process, Route};
+use crate::commands::mirror::requests::{self, Side, Write};
+use crate::commands::units;
+
+/// The size of one fetch of all copiers together. Each is in memory up to three times.
+const ALL_FETCHES_BYTES: usize = 12 << 20;
+const FETCH_BYTES_MIN: usize = 128 << 10;
+const FETCH_BYTES_MAX: usize = 2 << 20;
+const FETCH_WAIT_MS: i32 = 400;
+/// A copier that has caught up lets records gather, which saves requests on both sides.
+const FETCH_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How many partitions are resumed between two fetches, and how many of them at once.
+const RESUMES_MAX: usize = 128;
+const RESUMES_AT_ONCE: usize = 4;
+
+/// A partition with the epochs of its leaders.
+pub(super) struct Assignment {
+    pub(super) partition: Partition,
+    pub(super) source_epoch: Option<i32>,
+    pub(super) target_epoch: Option<i32>,
+}
+
+/// The newest assignments of a copier, until it takes them.
+pub(super) type Inbox = Rc<Cell<Option<Vec<Assignment>>>>;
+
+struct Cursor {
+    assignment: Assignment,
+    /// The offset after the last fetched batch. `None` until the partition is resumed.
+    next: Option<i64>,
+    retry_at: Instant,
+    /// What the next request appends, and the number of its records.
+    unsent: Option<(Write, i64)>,
+    /// An end that the source had at a time. A busy partition may never reach the newest one.
+    goal: Option<(i64, i64)>,
+}
+
+pub(super) async fn run(process: Rc<Process>, route: Route, inbox: Inbox) {
+    let mut cursors = Vec::new();
+    loop {
+        let fault = match Link::open(&process, &route).await {
+            Ok(link) => copy(&link, &inbox, &mut cursors).await,
+            Err(fault) => fault,
+        };
+        reassign(&inbox, &mut cursors);
+        cursors.iter_mut().for_each(|cursor| cursor.fail(fault.clone()));
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Copies until a connection fails.
+async fn copy(link: &Link, inbox: &Inbox, cursors: &mut Vec<Cursor>) -> Fault {
+    let mut fetch_at = Instant::now();
+    while !link.is_closed() {
+        reassign(inbox, cursors);
+        let has_resumed = resume_some(link, cursors).await;
+
+        let wait_ms = if has_resumed { 0 } else { FETCH_WAIT_MS };
+        let ((fetched_ms, fetched), failed) =
+            tokio::join!(fetch(link, cursors, fetch_at, wait_ms), append(link, cursors));
+        for (index, fault) in failed {
+            cursors[index].fail(fault);
+        }
+        let mut fetched = match fetched {
+            Ok(fetched) => fetched,
+            Err(fault) => return fault,
+        };
+
+        for cursor in cursors.iter_mut() {
+            cursor.unsent = None;
+            let partition = &cursor.assignment.partition;
+            let (Some(next), Some(result)) = (cursor.next, fetched.remove(partition.id())) else { continue };
+            let result = result.map_err(|error| {
+                // The client keeps the highest epoch that it has seen, but a source that was restored has a lower one.
+                if error.code() == Some(ErrorCode::UNKNOWN_LEADER_EPOCH) {
+                    link.process.source.client().retain_topics(|topic| topic != &*partition.mirror.name);
+                }
+                Fault::from(Side::Source.failure(&partition.mirror.name, error))
+            });
+            if let Err(fault) = result.and_then(|fetched| cursor.accept(next, &fetched, fetched_ms)) {
+                cursor.fail(fault);
+            }
+        }
+
+        // Partitions that got nothing come first in the next fetch.
+        cursors.sort_by_key(|cursor| cursor.unsent.is_some());
+        let has_records = cursors.last().is_some_and(|cursor| cursor.unsent.is_some());
+        let is_behind = cursors.iter().any(|cursor| {
+            cursor.next.is_some() && cursor.next < cursor.assignment.partition.progress().source_end
+        });
+        fetch_at = Instant::now() + if has_records && is_behind { Duration::ZERO } else { FETCH_INTERVAL };
+    }
+    Fault::Retry("a leader has closed its connection".to_owned())
+}
+
+/// Keeps the cursors whose leaders are unchanged, in their order.
+fn reassign(inbox: &Inbox, cursors: &mut Vec<Cursor>) {
+    if let Some(assignments) = inbox.take() {
+        let key = |assignment: &Assignment| {
+            (Rc::as_ptr(&assignment.partition.state), assignment.source_epoch, assignment.target_epoch)
+        };
+        let mut added: HashMap<_, _> =
+            assignments.into_iter().map(|assignment| (key(&assignment), assignment)).collect();
+        cursors.retain(|cursor| added.remove(&key(&cursor.assignment)).is_some());
+        for assignment in added.into_values() {
+            assignment.partition.update(|progress| progress.seen_ms = None);
+            cursors.push(Cursor {
+                assignment,
+                next: None,
+                retry_at: Instant::now(),
+                unsent: None,
+                goal: None,
+            });
+        }
+    }
+    cursors.retain(|cursor| cursor.assignment.partition.mirror.is_copying.get());
+}
+
+/// Returns whether any partition was due.
+async fn resume_some(link: &Link, cursors: &mut [Cursor]) -> bool {
+    let now = Instant::now();
+    let mut due =
+        Vec::from_iter(cursors.iter_mut().filter(|cursor| cursor.next.is_none() && cursor.retry_at <= now));
+    if due.is_empty() {
+        return false;
+    }
+    due.sort_by_key(|cursor| cursor.retry_at);
+    due.truncate(RESUMES_MAX);
+
+    let ids = due.iter().map(|cursor| cursor.assignment.partition.id().clone()).collect();
+    let ends = &requests::ends(&link.process.target, ids, IsolationLevel::ReadUncommitted).await;
+    let resumes = futures_util::stream::iter(due).for_each_concurrent(RESUMES_AT_ONCE, |cursor| async move {
+        let partition = &cursor.assignment.partition;
+        let resumed = match ends.get(partition.id()) {
+            Some(end) => resume(link, partition, *end).await,
+            None => Err(Fault::Retry(format!("the target does not tell the end of {}", partition.id()))),
+        };
+        match resumed {
+            Ok(next) => cursor.next = Some(next),
+            Err(fault) => cursor.fail(fault),
+        }
+    });
+    resumes.await;
+    true
+}
+
+/// Returns the time of the request, too.
+async fn fetch(
+    link: &Link,
+    cursors: &[Cursor],
+    at: Instant,
+    wait_ms: i32,
+) -> (i64, Result<FetchResults, Fault>) {
+    if at > Instant::now() {
+        sleep_until(at).await;
+    }
+    let wanted = Vec::from_iter(cursors.iter().filter_map(|Cursor { assignment, next, .. }| {
+        Some(Wanted {
+            partition: &assignment.partition,
+            offset: (*next)?,
+            leader_epoch: assignment.source_epoch,
+        })
+    }));
+    let now_ms = units::now_ms();
+    if wanted.is_empty() {
+        return (now_ms, Ok(FetchResults::new()));
+    }
+
+    let bytes =
+        (ALL_FETCHES_BYTES / link.process.copiers.get().max(1)).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
+    let fetched = link.fetch(Side::Source, &wanted, bytes as i32, wait_ms).await;
+    (now_ms, fetched.map_err(|error| Side::Source.failure("", error).into()))
+}
+
+/// Returns the indexes of the cursors that have failed.
+async fn append(link: &Link, cursors: &[Cursor]) -> Vec<(usize, Fault)> {
+    let writes = cursors.iter().filter_map(|cursor| Some(cursor.unsent.as_ref()?.0.clone()));
+    let mut results = link.append(writes.collect()).await;
+
+    let now_ms = units::now_ms();
+    let mut failed = Vec::new();
+    for (index, cursor) in cursors.iter().enumerate() {
+        let Some((write, records)) = &cursor.unsent else { continue };
+        let partition = &cursor.assignment.partition;
+        let mirror = &partition.mirror;
+        match results.remove(partition.id()).unwrap_or_else(|| Err(requests::no_leader(partition.id()))) {
+            Ok(end) => {
+                partition.update(|progress| progress.end = end);
+                partition.state.problem.take();
+                mirror.appended_ms.set(now_ms);
+                mirror.copied_records.update(|count| count + records);
+                mirror.copied_bytes.update(|bytes| bytes + write.records.len() as i64);
+            }
+            Err(error) => failed.push((index, Side::Target.failure(&mirror.name, error).into())),
+        }
+    }
+    failed
+}
+
+impl Cursor {
+    fn fail(&mut self, fault: Fault) {
+        self.assignment.partition.fail(fault);
+        self.next = None;
+        self.unsent = None;
+        self.retry_at = Instant::now() + RETRY_INTERVAL;
+    }
+
+    /// Prepares the append of what the source has from `end` on. The target has confirmed all earlier offsets.
+    fn accept(&mut self, end: i64, fetched: &Fetched, fetched_ms: i64) -> Result<(), Fault> {
+        let partition = &self.assignment.partition;
+        let id = partition.id();
+        if partition.progress().source_end != Some(fetched.end) {
+            partition.mirror.changed_ms.set(units::now_ms());
+        }
+        let reached_ms = self.goal.take_if(|(goal, _)| *goal <= end).map(|(_, time_ms)| time_ms);
+        self.goal.get_or_insert((fetched.end, fetched_ms));
+        partition.update(|progress| {
+            progress.source_start = fetched.start;
+            progress.source_end = Some(fetched.end);
+            progress.end = end;
+            progress.seen_ms = Some(fetched_ms);
+            let earlier_ms = reached_ms.or(progress.caught_up_ms).filter(|_| end < fetched.end);
+            progress.caught_up_ms = Some(earlier_ms.unwrap_or(fetched_ms));
+        });
+        if end >= fetched.end {
+            partition.state.problem.take();
+            return Ok(());
+        }
+
+        let fitted = fit(&fetched.batches, end)
+            .map_err(|error| Fault::Retry(format!("offset {end} of {id} cannot be copied: {error}")))?;
+        // A lost tombstone or marker matters only for records that were copied before it.
+        if fitted.has_gaps
+            && end > fetched.start
+            && partition.mirror.is_compacted.get()
+            && let Some(limit_ms) =
+                partition.mirror.tombstone_ms.get().filter(|limit_ms| partition.behind_ms() > *limit_ms)
+        {
+            return Err(Fault::Stop(format!(
+                "{id} was behind for {}, but the source keeps tombstones for only {} (delete.retention.ms) and has compacted \
+                 offsets {end} to {}, so deleted keys could keep their values",
+                units::duration(partition.behind_ms()),
+                units::duration(limit_ms),
+                fitted.end - 1
+            )));
+        }
+        if fitted.end > end {
+            self.next = Some(fitted.end);
+            self.unsent = Some((partition.write(end..fitted.end, fitted.batches), fitted.records));
+        }
+        Ok(())
+    }
+}

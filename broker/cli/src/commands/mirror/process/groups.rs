@@ -1,0 +1,124 @@
+//! Reads the members and commits of groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_client::{Admin, ClientError, CommittedOffset, ListGroupsOptions};
+use millrace_protocol::ErrorCode;
+
+use super::shared::Process;
+use crate::commands::mirror::requests::Side;
+
+pub(super) type Commits = BTreeMap<i32, CommittedOffset>;
+
+/// A group in one cluster.
+#[derive(Debug, Default)]
+pub(super) struct Positions {
+    pub(super) has_members: bool,
+    /// The mirrored topics in which it has commits, or which its members read.
+    pub(super) topics: BTreeMap<Arc<str>, Commits>,
+}
+
+/// The groups that read mirrored topics at the source, or have done so.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    /// The source's and the target's side of each group for which both are known.
+    pub(super) known: BTreeMap<String, (Positions, Positions)>,
+    /// Why groups may be missing.
+    pub(super) problem: Option<String>,
+}
+
+impl Groups {
+    /// Asks for the `remembered` groups by name, because a list lacks the groups of a broker that is down.
+    pub(super) async fn read(process: &Process, remembered: &BTreeSet<String>) -> Self {
+        let mut groups = Self::default();
+        let mut names = remembered.clone();
+        let listed = process.source.list_groups(ListGroupsOptions::default()).await.and_then(|listings| {
+            names.extend(
+                listings.groups.into_iter().filter(|group| !group.is_share()).map(|group| group.group),
+            );
+            listings.errors.into_iter().next().map_or(Ok(()), Err)
+        });
+        groups.problem = listed
+            .err()
+            .map(|error| format!("not all groups are known {}", Side::Source.failure("", error).message));
+
+        let mut sources = BTreeMap::new();
+        for (name, result) in positions(process, &process.source, Vec::from_iter(names)).await {
+            match result {
+                Ok(source) if source.topics.is_empty() && !remembered.contains(&name) => {}
+                Ok(source) => {
+                    sources.insert(name, source);
+                }
+                // A login with Describe on the cluster lists the groups of all other teams, too.
+                Err(error)
+                    if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)
+                        && !remembered.contains(&name) =>
+                {
+                    process.warn(
+                        "hidden groups",
+                        &format!("a group is left out: {}", Side::Source.failure(&name, error).message),
+                    );
+                }
+                Err(error) => groups.problem = Some(Side::Source.failure(&name, error).message),
+            }
+        }
+
+        for (name, result) in positions(process, &process.target, sources.keys().cloned().collect()).await {
+            match result {
+                Ok(target) => {
+                    groups.known.extend(sources.remove(&name).map(|source| (name, (source, target))))
+                }
+                Err(error) => groups.problem = Some(Side::Target.failure(&name, error).message),
+            }
+        }
+        groups
+    }
+}
+
+/// Reads the members first, so that the commits of a group without members are its last ones.
+async fn positions(
+    process: &Process,
+    admin: &Admin,
+    names: Vec<String>,
+) -> BTreeMap<String, Result<Positions, ClientError>> {
+    let is_mirrored = |topic: &str| process.mirrors.borrow().contains_key(topic);
+    let is_missing = |error: &ClientError| error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND);
+
+    let mut groups = BTreeMap::new();
+    for (name, details) in admin.describe_group_details(names).await {
+        let members = details
+            .map(|details| details.description.members)
+            .or_else(|error| if is_missing(&error) { Ok(Vec::new()) } else { Err(error) });
+        let positions = members.map(|members| {
+            let subscribed = members.iter().flat_map(|member| &member.subscription).map(String::as_str);
+            let assigned =
+                members.iter().flat_map(|member| &member.assignment).map(|partition| &*partition.topic);
+            let topics = subscribed.chain(assigned).filter(|topic| is_mirrored(topic));
+            Positions {
+                has_members: !members.is_empty(),
+                topics: topics.map(|topic| (Arc::from(topic), Commits::new())).collect(),
+            }
+        });
+        groups.insert(name, positions);
+    }
+
+    let described = groups.iter().filter(|(_, positions)| positions.is_ok()).map(|(name, _)| name.clone());
+    for (name, offsets) in admin.list_offsets_of_groups(described.collect()).await.unwrap_or_default() {
+        let Some(Ok(positions)) = groups.get_mut(&name) else { continue };
+        let added = offsets.and_then(|offsets| {
+            for (partition, commit) in
+                offsets.into_iter().filter(|(partition, _)| is_mirrored(&partition.topic))
+            {
+                if let Some(commit) = commit? {
+                    positions.topics.entry(partition.topic).or_default().insert(partition.partition, commit);
+                }
+            }
+            Ok(())
+        });
+        if let Some(error) = added.err().filter(|error| !is_missing(error)) {
+            groups.insert(name, Err(error));
+        }
+    }
+    groups
+}

@@ -1,0 +1,118 @@
+//! Keeps the stored state of each mirror and the process in step: stops, added partitions, promotions and late records.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use millrace_client::{ClientError, IsolationLevel, NewPartitions, TopicPartition};
+use millrace_metadata::config::{MirrorPhase, MirrorState};
+use millrace_protocol::ErrorCode;
+
+use super::shared::{Mirror, Process};
+use crate::commands::failure::Failure;
+use crate::commands::mirror::advice::advice;
+use crate::commands::mirror::requests::{self, Side};
+use crate::commands::mirror::state::{self, COPIED_OFFSETS};
+use crate::commands::units;
+
+/// The stored states. Mirrors that no longer have one are forgotten.
+pub(super) async fn read(
+    process: &Process,
+    mirrors: &[Rc<Mirror>],
+) -> Result<Vec<(Rc<Mirror>, MirrorState)>, Failure> {
+    let names = Vec::from_iter(mirrors.iter().map(|mirror| mirror.name.to_string()));
+    let mut described = requests::settings(&process.target, &names, &state::KEYS)
+        .await
+        .map_err(|error| Side::Target.failure("", error))?;
+
+    let mut states = Vec::new();
+    for mirror in mirrors {
+        let stored = described.remove(&*mirror.name).and_then(Result::ok).as_ref().and_then(state::parse);
+        // The time of its creation tells a mirror from its successor.
+        match stored.filter(|(_, state)| {
+            state::detail::<i64>(state, state::CREATED_MS).unwrap_or(0) == mirror.created_ms
+        }) {
+            Some((_, state)) => {
+                if state.phase != MirrorPhase::Copying {
+                    mirror.is_copying.set(false);
+                    mirror.stop.replace((state.phase == MirrorPhase::Stopped).then(|| state.reason.clone()));
+                }
+                states.push((Rc::clone(mirror), state));
+            }
+            None => process.forget(mirror),
+        }
+    }
+    Ok(states)
+}
+
+/// Stores what the other tasks have found.
+pub(super) async fn store(
+    process: &Process,
+    mirror: &Mirror,
+    state: &MirrorState,
+) -> Result<(), ClientError> {
+    let name = &*mirror.name;
+    let mut next = state.next();
+    let stop = mirror.stop.borrow().clone();
+    let late_records = mirror.late_records.get();
+    if let Some(reason) = stop {
+        let remedies = advice(name, MirrorPhase::Stopped, None).join("; ");
+        process.warn(
+            &format!("stop of {}", mirror.target_id),
+            &format!("the mirror '{name}' has stopped: {reason}; {remedies}"),
+        );
+        next.phase = MirrorPhase::Stopped;
+        next.reason = reason;
+    } else if mirror.is_copying.get() {
+        next.partitions = state.partitions.max(mirror.source_partitions.get() as i32);
+    } else if late_records > 0 {
+        let records = units::plural(late_records, "late record");
+        process.warn(
+            &format!("late records of {name}"),
+            &format!(
+                "'{name}' is promoted, but the source has {records}; see `millrace mirror status {name}`"
+            ),
+        );
+        // A producer that continues must not cause a change of the metadata each second.
+        if late_records / 2 >= state.late_records {
+            next.late_records = late_records;
+        }
+    }
+    if next != state.next() {
+        state::store(&process.target, name, &next, BTreeMap::new()).await?;
+    }
+
+    let count = mirror.partitions.borrow().len() as i32;
+    if mirror.is_copying.get() && count < next.partitions {
+        let growth =
+            NewPartitions { topic: name.to_owned(), total_count: next.partitions, assignments: None };
+        if let Some((_, Err(error))) = process.target.create_partitions(vec![growth], false).await?.pop()
+            && error.code() != Some(ErrorCode::INVALID_PARTITIONS)
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Compares the source's ends with those at the promotion.
+pub(super) async fn count_late_records(process: &Process, states: &[(Rc<Mirror>, MirrorState)]) {
+    let promoted = || states.iter().filter(|(_, state)| state.phase == MirrorPhase::Promoted);
+    let ids = promoted().flat_map(|(mirror, _)| {
+        (0..mirror.source_partitions.get())
+            .map(move |index| TopicPartition::new(mirror.name.clone(), index as i32))
+    });
+    let ends = requests::ends(&process.source, ids.collect(), IsolationLevel::ReadUncommitted).await;
+
+    for (mirror, state) in promoted() {
+        let copied: Vec<i64> = state::detail(state, COPIED_OFFSETS).unwrap_or_default();
+        mirror.grow(mirror.source_partitions.get(), &[]);
+        for (index, partition) in mirror.partitions().iter().enumerate() {
+            partition.update(|progress| {
+                progress.end = copied.get(index).copied().unwrap_or(progress.end);
+                progress.source_end =
+                    ends.get(partition.id()).copied().or(progress.source_end).or(Some(progress.end));
+            });
+        }
+        mirror.late_records.set(mirror.progress().iter().filter_map(|progress| progress.lag()).sum());
+    }
+}

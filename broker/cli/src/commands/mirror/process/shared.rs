@@ -1,0 +1,229 @@
+//! What the tasks of the process share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millrace_client::net::NodeAddress;
+use millrace_client::{Admin, Client, TopicPartition};
+use millrace_protocol::Uuid;
+use millrace_protocol::mirror::MirrorWrite;
+
+use super::RunArgs;
+use super::monitoring::Metrics;
+use crate::commands::failure::Failure;
+use crate::commands::mirror::report::Progress;
+use crate::commands::mirror::requests::Write;
+use crate::commands::screen::Screen;
+use crate::commands::session::Session;
+use crate::commands::units;
+
+/// How long a periodic task waits for one broker before it continues with the answers of the others.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Process {
+    pub(super) args: RunArgs,
+    pub(super) source: Admin,
+    pub(super) target: Admin,
+    pub(super) source_cluster_id: String,
+    pub(super) mirrors: RefCell<BTreeMap<String, Rc<Mirror>>>,
+    /// The number of copiers, which share the memory for records.
+    pub(super) copiers: Cell<usize>,
+    pub(super) metrics: Metrics,
+    print_warning: Box<dyn Fn(&str)>,
+    warned_at: RefCell<HashMap<String, Instant>>,
+}
+
+/// A client with its own connections and short timeouts, unless the user has set them.
+pub(super) fn own_admin(session: &Session) -> Result<Admin, Failure> {
+    let mut config = session.client().config().clone();
+    if session.properties(&[]).contains_key("default.api.timeout.ms") {
+        return Ok(Admin::new(Client::new(config)?));
+    }
+    config.timeouts.request = REQUEST_TIMEOUT;
+    config.timeouts.api = 2 * REQUEST_TIMEOUT;
+    Ok(Admin::new(Client::new(config)?).within(CALL_TIMEOUT))
+}
+
+impl Process {
+    pub(super) fn new(
+        args: RunArgs,
+        source: &Session,
+        target: &Session,
+        screen: &Screen<'_>,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            args,
+            source: own_admin(source)?,
+            target: own_admin(target)?,
+            source_cluster_id: source.client().cluster().cluster_id.clone().unwrap_or_default(),
+            mirrors: RefCell::default(),
+            copiers: Cell::new(0),
+            metrics: Metrics::default(),
+            print_warning: Box::new(screen.background_warnings()),
+            warned_at: RefCell::default(),
+        })
+    }
+
+    pub(super) fn mirrors(&self) -> Vec<Rc<Mirror>> {
+        self.mirrors.borrow().values().cloned().collect()
+    }
+
+    /// Ends the work for a topic that was deleted, or is no longer watched.
+    pub(super) fn forget(&self, mirror: &Mirror) {
+        mirror.is_copying.set(false);
+        self.mirrors.borrow_mut().retain(|_, other| !std::ptr::eq(&**other, mirror));
+    }
+
+    /// Prints at most one warning a minute about each subject.
+    pub(super) fn warn(&self, subject: &str, text: &str) {
+        let mut warned_at = self.warned_at.borrow_mut();
+        if warned_at.get(subject).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned_at.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+            warned_at.insert(subject.to_owned(), Instant::now());
+            (self.print_warning)(text);
+        }
+    }
+}
+
+/// A topic that the process serves.
+#[derive(Default)]
+pub(super) struct Mirror {
+    pub(super) name: Arc<str>,
+    /// Zero if the source has no topic ids.
+    pub(super) source_id: Uuid,
+    pub(super) target_id: Uuid,
+    pub(super) created_ms: i64,
+    /// False for ever after a stop or a promotion.
+    pub(super) is_copying: Cell<bool>,
+    /// The reason for a stop, until the promotion.
+    pub(super) stop: RefCell<Option<String>>,
+    pub(super) partitions: RefCell<Vec<Rc<PartitionState>>>,
+    pub(super) source_partitions: Cell<usize>,
+    /// The source's `delete.retention.ms`. Nothing is copied until it is known.
+    pub(super) tombstone_ms: Cell<Option<i64>>,
+    pub(super) is_compacted: Cell<bool>,
+    /// Why the source's settings cannot be followed.
+    pub(super) settings_problem: RefCell<Option<String>>,
+    /// When an end of the source last moved.
+    pub(super) changed_ms: Cell<i64>,
+    pub(super) appended_ms: Cell<i64>,
+    pub(super) copied_records: Cell<i64>,
+    pub(super) copied_bytes: Cell<i64>,
+    pub(super) late_records: Cell<i64>,
+}
+
+impl Mirror {
+    /// Ends the copy at once. The supervisor stores the reason.
+    pub(super) fn stop(&self, reason: String) {
+        if self.is_copying.replace(false) {
+            self.stop.replace(Some(reason));
+        }
+    }
+
+    /// Adds partitions up to `count`, with the progress that an earlier process has `saved`.
+    pub(super) fn grow(&self, count: usize, saved: &[Progress]) {
+        let mut partitions = self.partitions.borrow_mut();
+        for index in partitions.len()..count {
+            let saved = saved.get(index).copied().unwrap_or_default();
+            partitions.push(Rc::new(PartitionState {
+                id: TopicPartition::new(Arc::clone(&self.name), index as i32),
+                progress: Cell::new(Progress { partition: index as i32, seen_ms: None, ..saved }),
+                route: RefCell::default(),
+                problem: RefCell::default(),
+                compare_until: Cell::new(0),
+            }));
+        }
+    }
+
+    pub(super) fn partitions(self: &Rc<Self>) -> Vec<Partition> {
+        self.partitions
+            .borrow()
+            .iter()
+            .map(|state| Partition { mirror: Rc::clone(self), state: Rc::clone(state) })
+            .collect()
+    }
+
+    pub(super) fn progress(&self) -> Vec<Progress> {
+        self.partitions.borrow().iter().map(|state| state.progress.get()).collect()
+    }
+}
+
+/// The two leaders of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Route {
+    pub(super) source: NodeAddress,
+    pub(super) target: NodeAddress,
+}
+
+pub(super) struct PartitionState {
+    pub(super) id: TopicPartition,
+    pub(super) progress: Cell<Progress>,
+    pub(super) route: RefCell<Option<Route>>,
+    /// Why the last attempt to copy has failed.
+    pub(super) problem: RefCell<Option<String>>,
+    /// The end of the current pass of the comparison.
+    pub(super) compare_until: Cell<i64>,
+}
+
+/// A partition with its topic.
+#[derive(Clone)]
+pub(super) struct Partition {
+    pub(super) mirror: Rc<Mirror>,
+    pub(super) state: Rc<PartitionState>,
+}
+
+/// Why a partition does not advance.
+#[derive(Debug, Clone)]
+pub(super) enum Fault {
+    /// A later attempt may succeed.
+    Retry(String),
+    /// The mirror can no longer become equal to the source.
+    Stop(String),
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        Self::Retry(failure.message)
+    }
+}
+
+impl Partition {
+    pub(super) fn id(&self) -> &TopicPartition {
+        &self.state.id
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        self.state.progress.get()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) {
+        let mut progress = self.progress();
+        change(&mut progress);
+        self.state.progress.set(progress);
+    }
+
+    pub(super) fn fail(&self, fault: Fault) {
+        self.update(|progress| progress.seen_ms = None);
+        match fault {
+            Fault::Retry(problem) => *self.state.problem.borrow_mut() = Some(problem),
+            Fault::Stop(reason) => self.mirror.stop(reason),
+        }
+    }
+
+    /// The time since the partition had all that the source had.
+    pub(super) fn behind_ms(&self) -> i64 {
+        (units::now_ms() - self.progress().caught_up_ms.unwrap_or(self.mirror.changed_ms.get())).max(0)
+    }
+
+    /// Appends batches that cover exactly `offsets`.
+    pub(super) fn write(&self, offsets: std::ops::Range<i64>, batches: bytes::Bytes) -> Write {
+        let lag = self.progress().source_end.map_or(0, |end| (end - offsets.end).max(0));
+        let records = MirrorWrite::append(offsets.start, batches, lag, self.behind_ms()).encode();
+        Write { partition: self.id().clone(), topic_id: self.mirror.target_id, records }
+    }
+}

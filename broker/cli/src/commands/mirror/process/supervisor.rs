@@ -1,0 +1,329 @@
+//! Each second: observes both sides, writes the reports, and then imports commits and follows the source's log starts.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use millrace_client::{CommittedOffset, IsolationLevel, TopicPartition};
+use millrace_protocol::{ErrorCode, Uuid};
+use tokio::time::{Instant, sleep_until};
+
+use super::groups::{Commits, Groups};
+use super::imports::{self, Observed};
+use super::shared::{Mirror, Process};
+use super::{phases, topics};
+use crate::commands::failure::Failure;
+use crate::commands::mirror::journal::Journal;
+use crate::commands::mirror::report::{GroupState, Report};
+use crate::commands::mirror::requests::{self, Side};
+use crate::commands::session::Session;
+use crate::commands::units;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The copiers get this time for their first fetch.
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+const TOPICS_INTERVAL: Duration = Duration::from_secs(5);
+/// A shorter problem, such as an election, is not worth a warning.
+const PATIENCE_MS: i64 = 10_000;
+const REQUESTS_AT_ONCE: usize = 32;
+
+type Imports = BTreeMap<String, Vec<(TopicPartition, CommittedOffset)>>;
+
+pub(super) struct Supervisor<'a> {
+    process: &'a Process,
+    target: &'a Session,
+    journal: Journal,
+    reports: BTreeMap<String, Report>,
+    /// The log starts that this process has set, by topic id and partition.
+    starts: HashMap<(Uuid, i32), i64>,
+    /// When each mirror last had no problem.
+    healthy_ms: HashMap<Uuid, i64>,
+    /// Why the last change of a topic has failed, until the next report has it.
+    refusals: HashMap<String, String>,
+}
+
+impl<'a> Supervisor<'a> {
+    /// Fails for a topic that cannot be mirrored, unless mirrors from an earlier run depend on the process.
+    pub(super) async fn start(process: &'a Process, target: &'a Session) -> Result<Self, Failure> {
+        let started_ms = units::now_ms();
+        let mut journal = Journal::new(target.admin().clone());
+        let reports = journal.read().await?;
+        let failures = topics::reconcile(process, target, &reports).await?;
+
+        let is_continued = process.mirrors().iter().any(|mirror| mirror.created_ms < started_ms);
+        if let Some((_, failure)) = failures.first().filter(|_| !is_continued) {
+            return Err(failure.clone());
+        }
+        warn_of_topics(process, failures);
+        Ok(Self {
+            process,
+            target,
+            journal,
+            reports,
+            starts: HashMap::new(),
+            healthy_ms: HashMap::new(),
+            refusals: HashMap::new(),
+        })
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut next_round = Instant::now() + FIRST_DELAY;
+        let mut reconciled = Instant::now();
+        loop {
+            sleep_until(next_round).await;
+            next_round = Instant::now() + INTERVAL;
+            if let Err(failure) = Box::pin(self.round()).await {
+                self.process
+                    .warn("the reports", &format!("positions and reports are delayed: {}", failure.message));
+            }
+
+            if reconciled.elapsed() >= TOPICS_INTERVAL {
+                let failures = Box::pin(topics::reconcile(self.process, self.target, &self.reports)).await;
+                warn_of_topics(
+                    self.process,
+                    failures.unwrap_or_else(|failure| vec![(String::new(), failure)]),
+                );
+                reconciled = Instant::now();
+            }
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), Failure> {
+        let process = self.process;
+        let mirrors = process.mirrors();
+        let copying = || mirrors.iter().filter(|mirror| mirror.is_copying.get());
+
+        let started_ms = units::now_ms();
+        let remembered = copying()
+            .filter_map(|mirror| self.reports.get(&*mirror.name))
+            .flat_map(|report| report.groups.keys().cloned());
+        let remembered = BTreeSet::from_iter(remembered);
+        let groups = if copying().next().is_some() {
+            Groups::read(process, &remembered).await
+        } else {
+            Groups::default()
+        };
+        for mirror in &mirrors {
+            observe(mirror, self.reports.entry(mirror.name.to_string()).or_default(), started_ms);
+        }
+        let ids = copying().flat_map(Mirror::partitions).map(|partition| partition.id().clone());
+        let stable = requests::ends(&process.target, ids.collect(), IsolationLevel::ReadCommitted).await;
+
+        // The states are read after the source, so nothing that happens there after a promotion is followed.
+        self.exchange_states(&mirrors).await?;
+        self.merge_other_reports().await?;
+
+        let mut imports = Imports::new();
+        for mirror in &mirrors {
+            let Some(report) = self.reports.get_mut(&*mirror.name) else { continue };
+            report.written_ms = units::now_ms();
+            let refusal = self.refusals.remove(&*mirror.name);
+            if mirror.is_copying.get() {
+                add_transactions(mirror, report, &stable);
+                plan_imports(process, mirror, report, &groups, &mut imports);
+                report.problem = report.problem.take().or(refusal).or_else(|| groups.problem.clone());
+            } else {
+                report.partitions = mirror.progress();
+                report.groups.clear();
+                report.problem = refusal;
+            }
+
+            let healthy_ms = self.healthy_ms.entry(mirror.target_id).or_insert(started_ms);
+            match &report.problem {
+                Some(problem) if started_ms - *healthy_ms >= PATIENCE_MS => {
+                    process.warn(&mirror.name, &format!("{}: {problem}", mirror.name))
+                }
+                Some(_) => {}
+                None => *healthy_ms = started_ms,
+            }
+        }
+
+        // After a crash, an import that the journal lacks would look like the commit of a moved group.
+        let reports =
+            mirrors.iter().filter_map(|mirror| Some((&*mirror.name, self.reports.get(&*mirror.name)?)));
+        self.journal.write(&Vec::from_iter(reports)).await?;
+        self.import(imports).await;
+        self.follow_starts(&mirrors, &groups).await;
+        Ok(())
+    }
+
+    async fn exchange_states(&mut self, mirrors: &[Rc<Mirror>]) -> Result<(), Failure> {
+        let process = self.process;
+        let states = phases::read(process, mirrors).await?;
+        phases::count_late_records(process, &states).await;
+
+        let results = futures_util::stream::iter(&states).map(|(mirror, state)| async move {
+            let error = phases::store(process, mirror, state).await.err()?;
+            Some((mirror.name.to_string(), Side::Target.failure(&mirror.name, error).message))
+        });
+        let refusals: Vec<_> = results.buffer_unordered(REQUESTS_AT_ONCE).collect().await;
+        self.refusals.extend(refusals.into_iter().flatten());
+        Ok(())
+    }
+
+    /// Two processes serve the same mirrors for a while when a deployment replaces one.
+    async fn merge_other_reports(&mut self) -> Result<(), Failure> {
+        for (topic, other) in self.journal.read().await? {
+            if let Some(report) =
+                self.reports.get_mut(&topic).filter(|report| report.topic_id == other.topic_id)
+            {
+                for (name, group) in other.groups {
+                    imports::merge(report.groups.entry(name).or_default(), group);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn import(&mut self, imports: Imports) {
+        let admin = &self.process.target;
+        let requests = futures_util::stream::iter(imports).map(|(group, commits)| async move {
+            // A group whose coordinator is down stays behind, and the next round reports the reason.
+            let results = admin.alter_group_offsets(&group, commits).await.unwrap_or_default();
+            (group, results)
+        });
+        for (group, results) in requests.buffer_unordered(REQUESTS_AT_ONCE).collect::<Vec<_>>().await {
+            for (partition, result) in results {
+                // A coordinator refuses imports as soon as the group has members.
+                if let Some(error) =
+                    result.err().filter(|error| error.code() != Some(ErrorCode::UNKNOWN_MEMBER_ID))
+                {
+                    let problem = format!(
+                        "the positions of '{group}' cannot be copied: {}",
+                        Side::Target.failure(&group, error).message
+                    );
+                    self.refusals.insert(partition.topic.to_string(), problem);
+                }
+            }
+        }
+    }
+
+    /// Deletes what the source has deleted, except the records that a moved group has not read.
+    async fn follow_starts(&mut self, mirrors: &[Rc<Mirror>], groups: &Groups) {
+        let mut wanted = BTreeMap::new();
+        for mirror in mirrors.iter().filter(|mirror| mirror.is_copying.get()) {
+            let Some(report) = self.reports.get(&*mirror.name) else { continue };
+            if !report.groups.keys().all(|name| groups.known.contains_key(name)) {
+                continue;
+            }
+            let moved = report.groups.iter().filter(|(_, group)| group.has_moved() || group.has_run);
+            let moved = Vec::from_iter(
+                moved.filter_map(|(name, _)| groups.known.get(name)?.1.topics.get(&mirror.name)),
+            );
+            for progress in report.partitions.iter().filter(|progress| progress.seen_ms.is_some()) {
+                let commits =
+                    moved.iter().filter_map(|commits| Some(commits.get(&progress.partition)?.offset));
+                let start = commits.fold(progress.source_start.min(progress.end), i64::min);
+                let key = (mirror.target_id, progress.partition);
+                if start > self.starts.get(&key).copied().unwrap_or(0) {
+                    wanted.insert(TopicPartition::new(mirror.name.clone(), progress.partition), (key, start));
+                }
+            }
+        }
+
+        let starts = wanted.iter().map(|(partition, (_, start))| (partition.clone(), *start));
+        for (partition, result) in
+            self.process.target.delete_records(starts.collect()).await.unwrap_or_default()
+        {
+            match result {
+                Ok(_) => self.starts.extend(wanted.remove(&partition)),
+                Err(error) => {
+                    let problem = format!(
+                        "the source's start cannot be followed: {}",
+                        Side::Target.failure(&partition.topic, error).message
+                    );
+                    self.refusals.insert(partition.topic.to_string(), problem);
+                }
+            }
+        }
+    }
+}
+
+fn warn_of_topics(process: &Process, failures: Vec<(String, Failure)>) {
+    for (topic, Failure { message, hint, .. }) in failures {
+        let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        process.warn(&format!("creation of {topic}"), &format!("{message}{hint}"));
+    }
+}
+
+/// Takes over what the copiers have seen.
+fn observe(mirror: &Rc<Mirror>, report: &mut Report, started_ms: i64) {
+    let topic_id = mirror.target_id.to_string();
+    if report.topic_id != topic_id {
+        *report = Report { topic_id, ..Report::default() };
+    }
+    report.partitions = mirror.progress();
+    report.source_partitions = mirror.source_partitions.get();
+    report.is_compacted = mirror.is_compacted.get();
+    report.changed_ms = mirror.changed_ms.get();
+    report.observed_ms =
+        report.partitions.iter().filter_map(|progress| progress.seen_ms).fold(started_ms, i64::min);
+
+    let partitions = mirror.partitions();
+    let failed = partitions.iter().find_map(|partition| partition.state.problem.borrow().clone());
+    let unseen = partitions.iter().find(|partition| {
+        partition.progress().seen_ms.is_none_or(|seen_ms| started_ms - seen_ms > PATIENCE_MS)
+    });
+    let unseen = unseen.map(|partition| format!("the leaders of {} have not answered yet", partition.id()));
+    report.problem = failed.or_else(|| mirror.settings_problem.borrow().clone()).or(unseen);
+}
+
+/// The last stable offsets were read after the ends in the report, so a lower one proves an open transaction.
+fn add_transactions(mirror: &Mirror, report: &mut Report, stable: &BTreeMap<TopicPartition, i64>) {
+    report.open_transactions.clear();
+    for progress in &report.partitions {
+        let id = TopicPartition::new(mirror.name.clone(), progress.partition);
+        match stable.get(&id) {
+            Some(offset) => {
+                report.open_transactions.extend((*offset < progress.end).then_some((id.partition, *offset)))
+            }
+            None => {
+                report.problem.get_or_insert_with(|| format!("the target does not tell the end of {id}"));
+            }
+        }
+    }
+}
+
+fn plan_imports(
+    process: &Process,
+    mirror: &Mirror,
+    report: &mut Report,
+    groups: &Groups,
+    imports: &mut Imports,
+) {
+    // A group that could not be read may have committed.
+    report.groups.values_mut().for_each(|group| group.is_behind = true);
+
+    let none = Commits::new();
+    for (name, (source, target)) in &groups.known {
+        let original = source.topics.get(&mirror.name);
+        let copy = target.topics.get(&mirror.name);
+        if original.is_none() && (copy.is_none() || !report.groups.contains_key(name)) {
+            report.groups.remove(name);
+            continue;
+        }
+
+        let source = Observed {
+            has_members: source.has_members && original.is_some(),
+            commits: original.unwrap_or(&none),
+        };
+        let target = Observed { has_members: target.has_members, commits: copy.unwrap_or(&none) };
+        let group = report.groups.entry(name.clone()).or_default();
+        for (index, commit) in imports::plan(group, source, target, &report.partitions, report.written_ms) {
+            imports
+                .entry(name.clone())
+                .or_default()
+                .push((TopicPartition::new(mirror.name.clone(), index), commit));
+        }
+        group.is_behind |= report.partitions.len() < report.source_partitions;
+
+        if group.state(report.observed_ms) == GroupState::Both {
+            let text = format!(
+                "the group '{name}' runs at the source and has also read '{}' on the target, so its positions are not copied",
+                mirror.name
+            );
+            process.warn(&format!("group {name}"), &text);
+        }
+    }
+}

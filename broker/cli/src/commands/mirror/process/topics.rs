@@ -1,0 +1,336 @@
+//! Creates the mirrors of the selected topics, finds the existing ones, and follows the source's settings.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use futures_util::StreamExt;
+use millrace_client::search::is_pattern;
+use millrace_client::{
+    ClusterView, IsolationLevel, NewTopic, OffsetSpec, TopicPartition, TopicScope, TopicView,
+};
+use millrace_metadata::config::{MIRROR_SOURCE, MIRROR_STATE, MirrorPhase, MirrorState};
+use millrace_protocol::{ErrorCode, Uuid};
+use serde_json::json;
+
+use super::shared::{Mirror, Process};
+use crate::commands::failure::Failure;
+use crate::commands::mirror::journal;
+use crate::commands::mirror::report::Report;
+use crate::commands::mirror::requests::{self, Settings, Side};
+use crate::commands::mirror::state::{self, COPIED_VALUES, CREATED_MS, IGNORE_SCHEMAS};
+use crate::commands::search::lookup;
+use crate::commands::session::{Session, has_leaders, partitions_of};
+use crate::commands::topics::settings::COPIED_SETTINGS;
+use crate::commands::units;
+
+const TOPICS_AT_ONCE: usize = 16;
+
+type Values = BTreeMap<String, String>;
+
+/// One pass over the selected topics of both clusters.
+struct Survey<'a> {
+    process: &'a Process,
+    session: &'a Session,
+    saved: &'a BTreeMap<String, Report>,
+    source: &'a ClusterView,
+    target: &'a ClusterView,
+}
+
+/// Returns the topics and patterns that cannot be mirrored. `saved` has the progress of earlier processes.
+pub(super) async fn reconcile(
+    process: &Process,
+    session: &Session,
+    saved: &BTreeMap<String, Report>,
+) -> Result<Vec<(String, Failure)>, Failure> {
+    let args = &process.args;
+    let at_source = |error| Side::Source.failure("", error);
+    let at_target = |error| Side::Target.failure("", error);
+    let scope = if args.topics.iter().any(|topic| is_pattern(topic)) {
+        TopicScope::All
+    } else {
+        TopicScope::Named(args.topics.clone())
+    };
+    let source = process.source.client().metadata(scope).await.map_err(at_source)?;
+    let target = process.target.client().metadata(TopicScope::All).await.map_err(at_target)?;
+    if source.cluster_id.as_deref().unwrap_or_default() != process.source_cluster_id {
+        return Err(Failure::new("the source is now another cluster"));
+    }
+
+    let selected = |cluster: &ClusterView| {
+        let topics = cluster.topics.values().filter(|topic| topic.error.is_ok() && args.selects(&topic.name));
+        Vec::from_iter(topics.map(|topic| topic.name.to_string()))
+    };
+    let mut keys = Vec::from_iter(COPIED_SETTINGS.into_iter().chain(["message.timestamp.type"]));
+    let mut originals =
+        requests::settings(&process.source, &selected(&source), &keys).await.map_err(at_source)?;
+    keys.extend(state::KEYS);
+    let mut copies =
+        requests::settings(&process.target, &selected(&target), &keys).await.map_err(at_target)?;
+
+    let survey = &Survey { process, session, saved, source: &source, target: &target };
+    let names = BTreeSet::from_iter(originals.keys().chain(copies.keys()).cloned());
+    let results = futures_util::stream::iter(names).map(|name| {
+        let original =
+            originals.remove(&name).map(|result| result.map_err(|error| Side::Source.failure(&name, error)));
+        let copy = copies.remove(&name).transpose().map_err(|error| Side::Target.failure(&name, error));
+        async move {
+            let result = async { survey.reconcile(&name, original, copy?).await }.await;
+            result.err().map(|failure| (name, failure))
+        }
+    });
+    let results: Vec<_> = results.buffered(TOPICS_AT_ONCE).collect().await;
+    let mut failures = Vec::from_iter(results.into_iter().flatten());
+
+    let mirrors = process.mirrors();
+    let known = Vec::from_iter(
+        selected(&source).into_iter().chain(mirrors.iter().map(|mirror| mirror.name.to_string())),
+    );
+    for pattern in
+        args.topics.iter().filter(|pattern| !known.iter().any(|topic| super::selects(pattern, topic)))
+    {
+        let message = format!(
+            "'{pattern}' matches no topic of the source; to see a topic, the source's login needs Read on it"
+        );
+        failures.push((pattern.clone(), Failure::new(message)));
+    }
+    if !mirrors.is_empty() && target.topic(journal::TOPIC).is_none() {
+        create(session, journal::new_topic(args.replication_factor)).await?;
+    }
+    Ok(failures)
+}
+
+impl Survey<'_> {
+    async fn reconcile(
+        &self,
+        name: &str,
+        original: Option<Result<Settings, Failure>>,
+        copy: Option<Settings>,
+    ) -> Result<(), Failure> {
+        let copy = copy.unwrap_or_default();
+        let Some(((owner, state), topic)) = state::parse(&copy).zip(self.target.topic(name)) else {
+            // A state without a name remains when the user ends the watch for late records.
+            return match original.zip(self.source.topic(name)) {
+                Some((original, source)) if !copy.own.contains_key(MIRROR_STATE) => {
+                    self.begin(source, original, &copy).await
+                }
+                _ => Ok(()),
+            };
+        };
+        if owner != self.process.args.name {
+            return original
+                .map_or(Ok(()), |_| Err(Failure::new(format!("'{name}' is a mirror of '{owner}'"))));
+        }
+        if state.source_cluster_id != self.process.source_cluster_id {
+            return Err(Failure::new(format!(
+                "'{name}' is a mirror of another cluster: its source has the id {}, not {}",
+                state.source_cluster_id, self.process.source_cluster_id
+            )));
+        }
+
+        let mirror = self.serve(topic, &state);
+        let is_same_topic =
+            self.source.topic(name).is_some_and(|source| [source.id, Uuid::ZERO].contains(&mirror.source_id));
+        if state.phase == MirrorPhase::Copying && mirror.is_copying.get() {
+            let original = original
+                .filter(|_| is_same_topic)
+                .unwrap_or_else(|| Err(Failure::new(format!("the source does not show the topic '{name}'"))));
+            let followed = async { self.follow(&mirror, &state, &original?, &copy).await }.await;
+            mirror.settings_problem.replace(followed.err().map(|failure| failure.message));
+        }
+        Ok(())
+    }
+
+    /// Hands a mirror to the other tasks, unless they have it.
+    fn serve(&self, topic: &TopicView, state: &MirrorState) -> Rc<Mirror> {
+        let mut mirrors = self.process.mirrors.borrow_mut();
+        if let Some(mirror) = mirrors.get(&*topic.name).filter(|mirror| mirror.target_id == topic.id) {
+            return Rc::clone(mirror);
+        }
+
+        let saved = self.saved.get(&*topic.name).filter(|report| report.topic_id == topic.id.to_string());
+        let mirror = Rc::new(Mirror {
+            name: topic.name.clone(),
+            source_id: state.source_topic_id.parse().unwrap_or(Uuid::ZERO),
+            target_id: topic.id,
+            created_ms: state::detail(state, CREATED_MS).unwrap_or(0),
+            is_copying: Cell::new(state.phase == MirrorPhase::Copying),
+            is_compacted: Cell::new(saved.is_some_and(|report| report.is_compacted)),
+            changed_ms: Cell::new(units::now_ms()),
+            ..Mirror::default()
+        });
+        mirror.grow(
+            topic.partitions.len(),
+            saved.map(|report| report.partitions.as_slice()).unwrap_or_default(),
+        );
+        mirrors.insert(topic.name.to_string(), Rc::clone(&mirror));
+        mirror
+    }
+
+    async fn follow(
+        &self,
+        mirror: &Mirror,
+        state: &MirrorState,
+        original: &Settings,
+        copy: &Settings,
+    ) -> Result<(), Failure> {
+        note_compaction(mirror, original, copy);
+        let copied: Values = state::detail(state, COPIED_VALUES).unwrap_or_default();
+        let values = values_to_copy(original, copy, &copied);
+        if values == copied && values.keys().all(|key| copy.own.contains_key(key)) {
+            return Ok(());
+        }
+
+        // With the state in the same request, nothing changes after a stop or a promotion.
+        let mut next = state.next();
+        next.details.insert(COPIED_VALUES.to_owned(), json!(values));
+        let stored = state::store(&self.process.target, &mirror.name, &next, values).await;
+        stored.map_err(|error| Side::Target.failure(&mirror.name, error))
+    }
+
+    /// Creates a mirror, or turns an unused topic into one.
+    async fn begin(
+        &self,
+        source: &TopicView,
+        original: Result<Settings, Failure>,
+        copy: &Settings,
+    ) -> Result<(), Failure> {
+        let name = &*source.name;
+        let args = &self.process.args;
+        let existing = self.target.topic(name);
+        if let Some(topic) = existing {
+            self.check_unused(topic, source).await?;
+        }
+        if let Err(error) = self.process.source.read_batches(&TopicPartition::new(name, 0), i64::MAX).await
+            && error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        {
+            return Err(Side::Source.failure(name, error));
+        }
+        let original = original?;
+        if !args.ignore_schemas && self.has_own_schemas().await? {
+            return Err(Failure::new(format!(
+                "the target has its own schemas, so a schema id in '{name}' would name the wrong one"
+            ))
+            .hint("pass --ignore-schemas, and let the applications of the mirrors keep their registry"));
+        }
+
+        let source_id = if source.id == Uuid::ZERO { String::new() } else { source.id.to_string() };
+        let mut state = MirrorState::new(
+            self.process.source_cluster_id.clone(),
+            source_id,
+            source.partitions.len() as i32,
+        );
+        let mut values = values_to_copy(&original, copy, &Values::new());
+        state.details.insert(COPIED_VALUES.to_owned(), json!(values));
+        state.details.insert(CREATED_MS.to_owned(), json!(units::now_ms()));
+        state.details.insert(IGNORE_SCHEMAS.to_owned(), json!(args.ignore_schemas));
+        values.insert(MIRROR_SOURCE.to_owned(), args.name.clone());
+
+        let topic = if let Some(topic) = existing {
+            // A record that arrives just before this differs from the source's, and stops the mirror.
+            state::store(self.session.admin(), name, &state, values)
+                .await
+                .map_err(|error| Side::Target.failure(name, error))?;
+            Some(TopicView::clone(topic))
+        } else {
+            values.insert(MIRROR_STATE.to_owned(), state.to_string());
+            let new = NewTopic {
+                name: name.to_owned(),
+                num_partitions: Some(state.partitions),
+                replication_factor: args.replication_factor,
+                configs: Vec::from_iter(values),
+                ..NewTopic::default()
+            };
+            create(self.session, new).await?
+        };
+        if let Some(topic) = topic {
+            note_compaction(&self.serve(&topic, &state), &original, copy);
+        }
+        Ok(())
+    }
+
+    async fn check_unused(&self, topic: &TopicView, source: &TopicView) -> Result<(), Failure> {
+        let problem = if self.has_had_records(topic).await? {
+            "has had records"
+        } else if topic.partitions.len() > source.partitions.len() {
+            "has more partitions than at the source"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(format!(
+            "'{}' exists on the target and {problem}, so it cannot become a mirror",
+            topic.name
+        ))
+        .hint("leave the topic out, or delete it on the target"))
+    }
+
+    async fn has_had_records(&self, topic: &TopicView) -> Result<bool, Failure> {
+        let ends =
+            lookup(self.session, &partitions_of(topic), OffsetSpec::Latest, IsolationLevel::ReadUncommitted)
+                .await?;
+        Ok(ends.values().any(|end| *end > 0))
+    }
+
+    async fn has_own_schemas(&self) -> Result<bool, Failure> {
+        let name = millrace_schemas::TOPIC;
+        let described = requests::settings(self.session.admin(), &[name.to_owned()], &state::KEYS).await?;
+        let settings = match described.into_values().next() {
+            Some(Ok(settings)) => settings,
+            Some(Err(error)) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                return Err(Side::Target
+                    .failure(name, error)
+                    .hint("grant it and Describe, or pass --ignore-schemas"));
+            }
+            _ => return Ok(false),
+        };
+        match settings.own.get(MIRROR_STATE).and_then(|text| MirrorState::parse(text)) {
+            Some(state) => Ok(state.source_cluster_id != self.process.source_cluster_id),
+            None => self.has_had_records(&self.session.topic(name).await?).await,
+        }
+    }
+}
+
+/// `None` if another client was faster, or the topic is not visible yet. The next pass then finds it.
+async fn create(session: &Session, new: NewTopic) -> Result<Option<TopicView>, Failure> {
+    let name = new.name.clone();
+    match session.admin().create_topics(vec![new], false).await?.pop() {
+        Some((_, Err(error))) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(None),
+        Some((_, Err(error))) => Err(Side::Target.failure(&name, error)),
+        _ => {
+            session.wait_until_visible(std::slice::from_ref(&name), has_leaders).await;
+            Ok(session.client().cluster().topic(&name).map(|topic| TopicView::clone(topic)))
+        }
+    }
+}
+
+/// The source's effective values, except where the target's topic has another value than the one that was `copied` last.
+fn values_to_copy(original: &Settings, copy: &Settings, copied: &Values) -> Values {
+    let mut values = original.effective.clone();
+    values.retain(|key, _| copy.own.get(key).is_none_or(|own| copied.get(key) == Some(own)));
+    values
+}
+
+fn compacts(settings: &Settings) -> bool {
+    settings.effective.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
+fn note_compaction(mirror: &Mirror, original: &Settings, copy: &Settings) {
+    let tombstone_ms = original.effective.get("delete.retention.ms").and_then(|ms| ms.parse().ok());
+    mirror.tombstone_ms.set(Some(tombstone_ms.unwrap_or(i64::MAX)));
+    mirror.is_compacted.update(|was_compacted| was_compacted || compacts(original) || compacts(copy));
+}
+
+/// Whether either side is compacted now, or has been.
+pub(super) async fn is_compacted(process: &Process, mirror: &Mirror) -> Result<bool, Failure> {
+    for admin in [&process.source, &process.target] {
+        if !mirror.is_compacted.get() {
+            for settings in requests::settings(admin, &[mirror.name.to_string()], &["cleanup.policy"])
+                .await?
+                .into_values()
+            {
+                mirror.is_compacted.set(compacts(&settings?) || mirror.is_compacted.get());
+            }
+        }
+    }
+    Ok(mirror.is_compacted.get())
+}

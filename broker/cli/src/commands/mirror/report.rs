@@ -1,0 +1,129 @@
+//! What the process knows of one mirror. All times are milliseconds since 1970 on the clock of the process.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    /// The id of the target's topic. The report of a deleted mirror does not apply to its successor.
+    pub(super) topic_id: String,
+    pub(super) written_ms: i64,
+    /// Nothing in the report is older.
+    pub(super) observed_ms: i64,
+    /// When an end of the source last moved, or the process started.
+    pub(super) changed_ms: i64,
+    pub(super) source_partitions: usize,
+    pub(super) partitions: Vec<Progress>,
+    /// The first offset of an open transaction, by partition.
+    pub(super) open_transactions: BTreeMap<i32, i64>,
+    pub(super) groups: BTreeMap<String, Group>,
+    /// Why the report is incomplete, or the copy does not advance.
+    pub(super) problem: Option<String>,
+    /// Whether either side has been compacted, and may thus lack records of the other.
+    pub(super) is_compacted: bool,
+}
+
+impl Report {
+    /// The number of offsets that only the source has.
+    pub(super) fn lag(&self) -> Option<i64> {
+        self.partitions.iter().map(Progress::lag).sum()
+    }
+}
+
+/// How far one partition is copied.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    pub(super) partition: i32,
+    pub(super) source_start: i64,
+    pub(super) source_end: Option<i64>,
+    pub(super) end: i64,
+    /// Both sides have the same records before this offset.
+    pub(super) compared: i64,
+    /// The mirror has all that the source had at this time. During the first copy, it is the time of the first fetch.
+    pub(super) caught_up_ms: Option<i64>,
+    /// When the source last answered. `None` until its log is known to continue the mirror's.
+    #[serde(skip)]
+    pub(super) seen_ms: Option<i64>,
+}
+
+impl Progress {
+    pub(super) fn lag(&self) -> Option<i64> {
+        Some((self.source_end? - self.end).max(0))
+    }
+}
+
+/// A group of the source in one topic.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Group {
+    pub(super) has_source_members: bool,
+    pub(super) has_source_commits: bool,
+    /// When it last had members or changed a commit at the source, or the process started.
+    pub(super) active_ms: i64,
+    pub(super) has_target_members: bool,
+    /// Whether it has had members on the target since it last had no commits there.
+    pub(super) has_run: bool,
+    /// Whether it has a commit on the target that was not imported.
+    pub(super) has_own_commits: bool,
+    /// Whether the target lacks a position of the source.
+    pub(super) is_behind: bool,
+    /// The partitions with records in which it has no commit on either side.
+    pub(super) uncommitted: Vec<i32>,
+    /// By partition, the imported offset that the target had, and those that were sent since.
+    pub(super) imported: BTreeMap<i32, Vec<i64>>,
+    /// The offsets at the source.
+    #[serde(skip)]
+    pub(super) source_offsets: Vec<(i32, i64)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum GroupState {
+    Active,
+    Behind,
+    Uncommitted,
+    Ready,
+    Moved,
+    Both,
+}
+
+/// A group without members counts as active for this time after a commit: the default of `auto.commit.interval.ms`.
+const ACTIVE_MS: i64 = 5000;
+
+impl Group {
+    pub(super) fn has_moved(&self) -> bool {
+        self.has_target_members || self.has_own_commits
+    }
+
+    pub(super) fn state(&self, observed_ms: i64) -> GroupState {
+        if self.has_source_members && self.has_moved() {
+            GroupState::Both
+        } else if self.has_moved() {
+            GroupState::Moved
+        } else if self.has_source_members || observed_ms - self.active_ms < ACTIVE_MS {
+            GroupState::Active
+        } else if self.is_behind {
+            GroupState::Behind
+        } else if self.uncommitted.is_empty() {
+            GroupState::Ready
+        } else {
+            GroupState::Uncommitted
+        }
+    }
+}
+
+impl GroupState {
+    /// Its name and its meaning.
+    pub(super) fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Active => ("active", "runs at the source"),
+            Self::Behind => ("behind", "its positions are not copied yet"),
+            Self::Uncommitted => ("uncommitted", "needs a start in some partitions"),
+            Self::Ready => ("ready", "can start on the target"),
+            Self::Moved => ("moved", "has its own positions on the target"),
+            Self::Both => ("both", "reads the same records on both sides"),
+        }
+    }
+}
