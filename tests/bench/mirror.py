@@ -10,6 +10,7 @@ import signal
 import socket
 import statistics
 import struct
+import subprocess
 import time
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -23,7 +24,6 @@ from contenders import COMPILER_SHARE_MAX, FIRST_WARM_UP_RECORDS
 from load import Job, Window
 from report import progress, ratios, run_parts, spread, table
 
-from harness.credentials import run
 from harness.java import KAFKA_4_1
 from harness.process import Process
 
@@ -158,7 +158,11 @@ class Mirror(Copier):
 
     def wait_for_comparison(self) -> None:
         def compared() -> list[int]:
-            (status,) = json.loads(run(compare.MILLRACE, "mirror", "status", "-o", "json", "-b", self.target.bootstrap))
+            # It exits with 3 until the first report is written.
+            argv = [compare.MILLRACE, "mirror", "status", "-o", "json", "-b", self.target.bootstrap]
+            (status,) = json.loads(subprocess.run(argv, stdout=subprocess.PIPE, timeout=60, check=False).stdout)
+            if status["reason"]:
+                raise SystemExit(f"the mirror has stopped: {status['reason']}")
             return [partition["compared"] for partition in status["partitions"]]
 
         wanted = self.source_ends()

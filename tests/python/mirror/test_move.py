@@ -170,7 +170,7 @@ class Move:
 
         command = self.target.start(f"mirror promote {MIRRORED} --quiet-time 5s --timeout 1m " + " ".join(f"--use-target {group}" for group in READERS))
         try:
-            self.until(command.log_tail, lambda: status(self.target, "orders")["state"] != "mirroring" or command.exit_code() is not None)
+            self.until(command.log_tail, lambda: "waiting for" in command.log_tail() or command.exit_code() is not None)
             self.restart_mirror()
             assert command.wait(DEADLINE_S) == 0, command.log_tail()
         finally:
