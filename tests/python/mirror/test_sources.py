@@ -174,7 +174,7 @@ def test_a_missing_right_on_a_topic_is_named(kafka: Source, target: Commands, st
     mirror = start_mirror(kafka.login(name, on_topics=granted), target, f"old {name}")
 
     assert mirror.wait() == 1
-    assert re.search(f"needs {missing} on.*{name}", mirror.log_tail())
+    assert f"the source's login needs {missing} on" in mirror.log_tail() and name in mirror.log_tail()
     assert name not in target.out("kafka-topics --list").split()
 
 
