@@ -10,6 +10,7 @@ use millrace_schemas::{Codec, Decoded, Decoder, Framed, SchemaId, Source, frames
 use serde_json::Value;
 
 use super::failure::Failure;
+use super::mirror::has_foreign_schemas;
 use super::payload;
 use super::screen::Screen;
 use super::session::Session;
@@ -84,6 +85,8 @@ pub(crate) struct RecordDecoder<'a> {
     /// The ids that a context of Confluent's registry has too. Their meaning depends on the topic.
     ambiguous_ids: HashSet<SchemaId>,
     decoders_by_topic: HashMap<Arc<str>, [Decoder; 2]>,
+    /// By topic, whether its ids belong to the registry of a mirror's source.
+    is_foreign: HashMap<Arc<str>, bool>,
     /// Why the registry has not answered a request.
     outage: OnceLock<String>,
     created: Instant,
@@ -100,6 +103,7 @@ impl<'a> RecordDecoder<'a> {
             decoders,
             ambiguous_ids,
             decoders_by_topic,
+            is_foreign: HashMap::new(),
             outage,
             created: Instant::now(),
             decoding,
@@ -122,13 +126,21 @@ impl<'a> RecordDecoder<'a> {
         for record in records {
             for (part, framed) in frames_of(record).into_iter().enumerate() {
                 let Some(id) = framed.map(|framed| framed.id) else { continue };
+                let topic = &record.partition.topic;
+                if !self.is_foreign.contains_key(&**topic) {
+                    self.is_foreign
+                        .insert(Arc::clone(topic), Box::pin(has_foreign_schemas(self.admin, topic)).await);
+                }
+                if self.is_foreign(record) {
+                    continue;
+                }
+
                 if load_schema(self.admin, &self.outage, &mut self.decoders[part], id, "").await
                     == Some(IN_CONTEXT)
                 {
                     self.ambiguous_ids.insert(id);
                 }
                 if self.ambiguous_ids.contains(&id) {
-                    let topic = &record.partition.topic;
                     let decoders = self
                         .decoders_by_topic
                         .entry(Arc::clone(topic))
@@ -137,6 +149,10 @@ impl<'a> RecordDecoder<'a> {
                 }
             }
         }
+    }
+
+    fn is_foreign(&self, record: &ConsumerRecord) -> bool {
+        self.is_foreign.get(&record.partition.topic) == Some(&true)
     }
 
     fn decoders_for(&self, record: &ConsumerRecord, id: SchemaId) -> &[Decoder; 2] {
@@ -152,8 +168,14 @@ impl<'a> RecordDecoder<'a> {
     /// Needs [`Self::load`] first.
     pub(crate) fn decode(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> Decoded {
         let parts = frames_of(record);
-        let [key, value] = [0, 1]
-            .map(|part| parts[part].map(|framed| self.decoders_for(record, framed.id)[part].decode(&framed)));
+        let [key, value] = [0, 1].map(|part| {
+            parts[part].map(|framed| {
+                if self.is_foreign(record) {
+                    return Err("the topic was mirrored with --ignore-schemas".to_owned());
+                }
+                self.decoders_for(record, framed.id)[part].decode(&framed)
+            })
+        });
         for (name, part) in [("key", &key), ("value", &value)] {
             if let Some(Err(reason)) = part
                 && (self.decoding != Decoding::Automatic || name == "value")
@@ -171,7 +193,7 @@ impl<'a> RecordDecoder<'a> {
 
     /// [`Decoder::decode_alternatives`] for the key and the value.
     pub(crate) fn alternatives(&self, record: &ConsumerRecord) -> [Option<Vec<String>>; 2] {
-        let parts = frames_of(record);
+        let parts = frames_of(record).map(|framed| framed.filter(|_| !self.is_foreign(record)));
         [0, 1].map(|part| self.decoders_for(record, parts[part]?.id)[part].decode_alternatives(&parts[part]?))
     }
 }

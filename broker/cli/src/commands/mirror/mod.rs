@@ -16,6 +16,7 @@ mod status;
 
 use clap::{Args, Subcommand};
 
+pub(super) use self::state::has_foreign_schemas;
 use super::Connected;
 use super::failure::Failure;
 use super::screen::Screen;

@@ -11,6 +11,7 @@ use super::requests::{self, Settings, Side};
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
 
+const FEATURE: &str = "topic.mirror.version";
 pub(super) const KEYS: [&str; 2] = [MIRROR_SOURCE, MIRROR_STATE];
 
 /// A key of [`MirrorState::details`]: when the mirror was created.
@@ -46,6 +47,20 @@ pub(super) async fn store(
     let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() };
     let results = admin.incremental_alter_configs(vec![(resource, changes.collect())], false).await?;
     results.into_iter().try_for_each(|(_, result)| result)
+}
+
+/// Whether the topic is known to have been mirrored with `--ignore-schemas`.
+pub(crate) async fn has_foreign_schemas(admin: &Admin, topic: &str) -> bool {
+    // In a cluster without mirrors, a reader without DescribeConfigs causes no denial in the audit log.
+    let (features, _) = admin.describe_features().await.unwrap_or_default();
+    if !features.iter().any(|feature| feature.name == FEATURE) {
+        return false;
+    }
+
+    let described = requests::settings(admin, &[topic.to_owned()], &KEYS).await.unwrap_or_default();
+    let state =
+        described.values().flatten().find_map(|settings| MirrorState::parse(settings.own.get(MIRROR_STATE)?));
+    state.is_some_and(|state| state.ignores_schemas())
 }
 
 /// A mirror on the target.
