@@ -62,6 +62,8 @@ spec:
     - {resource: Cluster, operations: [Alter]}
     - {resource: Topic, prefix: payments, operations: [All]}
     - {resource: Topic, name: __millrace_mirror, operations: [All]}
+    # The process checks that the cluster has no schemas with other ids.
+    - {resource: Topic, name: _schemas, operations: [Describe, DescribeConfigs]}
     - {resource: Group, name: "*", operations: [Read]}
 ---
 # Optional, before or after the process starts. Its condition Mirroring is True until the promotion.

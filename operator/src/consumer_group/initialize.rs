@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_client::{ClientError, TopicPartition};
-use millrace_metadata::config::ShareOffsetReset;
+use millrace_metadata::config::{MIRROR_STATE, MirrorState, ShareOffsetReset};
 use millrace_protocol::ErrorCode;
 
 use super::reset::target_offsets;
@@ -15,6 +15,8 @@ use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::problem::Problem;
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";
+/// The detail of a promoted mirror's state that has the first offset of its producers in each partition.
+const FINAL_OFFSETS: &str = "final_offsets";
 
 /// The partitions that need a start offset now. A topic waits until all its partitions can be observed.
 fn without_state(group: &GroupObservation) -> impl Iterator<Item = &TopicPartition> {
@@ -53,6 +55,31 @@ pub async fn start_offsets(
         offsets.extend(target_offsets(monitor.admin(), &reset, &partitions, observation).await?);
     }
     Ok(offsets)
+}
+
+/// Moves the start of a queue that has waited for a promotion back to that moment, because producers can be faster than the
+/// operator.
+pub(super) async fn include_records_since_promotion(
+    monitor: &ClusterMonitor,
+    observation: &GroupObservation,
+    offsets: &mut BTreeMap<TopicPartition, i64>,
+) -> Result<(), ClientError> {
+    let topics = BTreeSet::from_iter(offsets.keys().map(|partition| partition.topic.to_string()));
+    let states = monitor.admin().topic_setting(Vec::from_iter(topics), MIRROR_STATE).await?;
+
+    for (topic, state) in states {
+        let state = MirrorState::parse(&state).filter(|state| !state.is_read_only());
+        let state =
+            state.ok_or_else(|| ClientError::Unknown { what: format!("the promotion of {topic}") })?;
+        let Some(ends) = state.details.get(FINAL_OFFSETS) else { continue };
+
+        for (partition, offset) in offsets.iter_mut().filter(|(partition, _)| *partition.topic == *topic) {
+            let promoted_at = ends[partition.partition as usize].as_i64().unwrap_or(0);
+            let first = observation.positions.get(partition).map_or(0, |position| position.start);
+            *offset = promoted_at.max(first).min(*offset);
+        }
+    }
+    Ok(())
 }
 
 /// Sets the offsets, and updates the observation. Returns the problem if the brokers reject them.

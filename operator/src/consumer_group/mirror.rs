@@ -5,7 +5,8 @@
 
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus};
 
-use crate::conditions::{MOVED, has, is_false, is_true};
+use super::initialize;
+use crate::conditions::{MOVED, find, has, is_false, is_true};
 use crate::kafka::groups::GroupObservation;
 
 pub(super) const NOT_MOVED: &str = "NotMoved";
@@ -17,7 +18,11 @@ pub(crate) fn awaits_move(before: &ConsumerGroupStatus, seen: &GroupObservation)
 
 /// The condition Moved, while the group reads a mirror.
 pub(super) fn moved(before: &ConsumerGroupStatus, seen: &GroupObservation) -> Option<Condition> {
-    let topic = seen.mirrors.first()?;
+    let Some(topic) = seen.mirrors.first() else {
+        // The start of a queue depends on whether it has waited for the promotion.
+        let may_need_start = !seen.is_complete() || initialize::is_due(seen);
+        return find(&before.conditions, MOVED).filter(|_| may_need_start).cloned();
+    };
     if !awaits_move(before, seen) {
         return Some(is_true(MOVED, "MemberJoined", "a member has joined the group in this cluster"));
     }

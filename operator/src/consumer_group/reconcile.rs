@@ -27,7 +27,7 @@ use super::{busy_workers, config, initialize, mirror, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
-    AUTOSCALING_BLOCKED, CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY,
+    AUTOSCALING_BLOCKED, CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, MOVED, OFFSETS_RESET, READY,
     RECORDS_AT_RISK, RECORDS_LOST, STALLED, START_KNOWN, find, find_warning, has, is_true, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
@@ -356,10 +356,14 @@ impl EntityReconciler<'_, ConsumerGroup> {
     ) -> Result<Option<Problem>, ReconcileError> {
         // Members may have come and gone since the last poll.
         *observation = monitor.group(group.query(), true).await?;
-        let offsets = initialize::start_offsets(monitor, group, observation).await?;
+        let mut offsets = initialize::start_offsets(monitor, group, observation).await?;
         if offsets.is_empty() {
             return Ok(None);
         }
+        if has(&self.status.conditions, MOVED, ConditionStatus::False) {
+            initialize::include_records_since_promotion(monitor, observation, &mut offsets).await?;
+        }
+
         let problem = initialize::apply(monitor, group, &offsets, observation).await?;
         if problem.is_none() {
             self.event("Initialized", format!("the group has started in {} partitions", offsets.len())).await;
