@@ -54,6 +54,7 @@ impl Service {
     /// The schemas that this broker has read so far, for a caller that knows why the registry is not available.
     pub fn known_schemas(&self, principal: &Principal, outage: &str) -> ReadableSchemas {
         ReadableSchemas {
+            image: self.metadata.load(),
             registry: self.schemas.known_view().registry,
             access: principal.access.clone(),
             topic: String::new(),
