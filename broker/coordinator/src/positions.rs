@@ -61,6 +61,12 @@ impl TopicPositions<'_> {
         self.offsets?.get(&index).filter(|commit| [Uuid::ZERO, self.topic.id].contains(&commit.topic_id))
     }
 
+    /// Whether some commit has a leader epoch. Those that a mirror imports have none.
+    #[must_use]
+    pub fn has_leader_epochs(&self) -> bool {
+        self.offsets.is_some_and(|offsets| offsets.values().any(|commit| commit.leader_epoch >= 0))
+    }
+
     /// Whether the group reads a partition from its first record if it has no commit there.
     #[must_use]
     pub fn reads_from_start(&self, index: i32) -> bool {

@@ -254,6 +254,12 @@ def test_compaction_and_retention_work_beyond_huge_gaps(node: Commands) -> None:
     assert topic.append(end + 2) == (0, end + 2)
 
 
+def test_a_queue_jumps_over_the_gap_in_a_batch(node: Commands) -> None:
+    assert mirror(node).append(0, batch(0, b"a"), batch(1, b"b", b"c", gap=10**9)).code == 0
+    node.run("groups reset jobs --queue --topic orders --to earliest --yes")
+    assert attempt(node, "consume orders --queue jobs --count 3", 20).stdout.split() == ["a", "b", "c"]
+
+
 def test_a_restored_mirror_is_stopped_and_its_copy_is_ordinary(node: Commands, new_broker: Callable[..., Broker]) -> None:
     end = 2 * SPAN + 1
     wide = [batch(number * SPAN, b"v", gap=SPAN - 1) for number in range(2)]
@@ -294,6 +300,7 @@ def test_only_an_administrator_writes_to_a_mirror_or_promotes_it(new_broker: Cal
         lambda: Topic(broker.port, "team.own").alter({"mirror.source": "old", "mirror.state": state()}),
         lambda: Topic(broker.port, "__millrace_mirror").produce(batch(0, b"v")).code,
         lambda: topic.append(0, batch(0, b"v")).code,
+        lambda: topic.trim(1),
         lambda: topic.store(2, "sealed"),
         lambda: topic.produce(SEAL).code,
         lambda: topic.store(3, "promoted"),

@@ -109,3 +109,15 @@ pub(super) fn stop_restored(configs: &mut ConfigMap) {
         configs.insert(MIRROR_STATE.to_owned(), stopped.to_string());
     }
 }
+
+/// Makes a mirror that is restored under another name an ordinary topic. It remembers only that its schema ids are foreign.
+pub(super) fn detach_copy(configs: &mut ConfigMap) {
+    configs.remove(MIRROR_SOURCE);
+    match MirrorState::of(configs).filter(MirrorState::ignores_schemas) {
+        Some(state) => configs.insert(
+            MIRROR_STATE.to_owned(),
+            MirrorState { phase: MirrorPhase::Promoted, ..state }.to_string(),
+        ),
+        None => configs.remove(MIRROR_STATE),
+    };
+}

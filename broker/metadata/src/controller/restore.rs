@@ -15,10 +15,10 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::assignment::new_placed_partition;
 use super::counters::{SKIPPED_EPOCHS, SKIPPED_PRODUCER_IDS};
 use super::create_topics::{create_topics, failed};
-use super::mirrors::stop_restored;
+use super::mirrors::{detach_copy, stop_restored};
 use super::placement::ReplicaPlacer;
 use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX};
-use crate::config::{ConfigMap, RESTORE_FROM, RESTORE_SKIP_DAMAGED, is_mirror_key, topic_def};
+use crate::config::{ConfigMap, RESTORE_FROM, RESTORE_SKIP_DAMAGED, topic_def};
 use crate::image::restores::{
     BACKUP, CREATING_TOPICS, DOWNLOADING, FILLING_TOPICS, FINISHED_MS, LOSS, POINT, POINT_MS, RESOURCE,
     RUNNING, SKIPS_DAMAGED, TOPIC, note, resource_of,
@@ -146,10 +146,11 @@ pub fn restore_topic(
     // A topic from Apache Kafka can have settings that no longer exist, and with which no topic can be created.
     let is_inherited =
         |key: &String| topic_def(key).is_some() && requested.configs.iter().all(|config| config.name != *key);
-    // A copy under another name has no source, and is an ordinary topic.
-    let is_dropped = |key: &str| is_mirror_key(key) && *requested.name != *topic.name;
-    let inherited =
-        kept_configs(old, &topic.name).into_iter().filter(|(key, _)| is_inherited(key) && !is_dropped(key));
+    let mut kept = kept_configs(old, &topic.name);
+    if *requested.name != *topic.name {
+        detach_copy(&mut kept);
+    }
+    let inherited = kept.into_iter().filter(|(key, _)| is_inherited(key));
     new.configs.extend(inherited.map(|(name, value)| CreatableTopicConfig { name, value: Some(value) }));
     if new.assignments.is_empty() && new.num_partitions == -1 {
         new.num_partitions = topic.partition_count();

@@ -1,4 +1,5 @@
-//! Reads for share groups. Their leader chooses single records, so it needs the offsets of each batch. It decodes only headers.
+//! Reads for share groups. Their leader chooses single records, so it needs the offsets of each batch. It decodes only headers,
+//! unless a batch has a long gap.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_log::{AbortedTransaction, FileRange, ReadRequest};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader};
 use millrace_runtime::blocking;
 
 use super::{FetchIsolation, Partition};
@@ -22,6 +23,10 @@ const WINDOW_BYTES: usize = 32 << 10;
 const COMMITTED_BYTES_MAX: usize = 1 << 20;
 /// How much is verified at a time. With the batch that exceeds it, it usually fits into the 1 MiB that the log reads for that.
 const VERIFY_BYTES: usize = 960 << 10;
+/// A batch with more offsets without records is searched for its first record. In a mirror, it can begin with millions of them,
+/// and members would acquire each one.
+const GAP_OFFSETS_MAX: i32 = 500;
+const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 
 /// Parameters of [`Partition::read_headers`].
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +46,7 @@ pub struct HeadersRequest {
 /// A batch that [`Partition::read_headers`] has found.
 #[derive(Debug, Clone)]
 pub struct FoundBatch {
-    /// According to its header.
+    /// According to its header, but without a long gap at its start.
     pub offsets: Range<i64>,
     /// Its position in the file range.
     pub bytes: Range<usize>,
@@ -177,7 +182,7 @@ fn scan(
         }
         let header = BatchHeader::parse(&window[position - window_start..])
             .map_err(|error| failure(error.to_string()))?;
-        let (offsets, bytes) =
+        let (mut offsets, bytes) =
             (header.base_offset..header.next_offset(), position..position + header.size_bytes());
         // No checksum covers the base offset. The records before a wrong one would count as compacted.
         let is_in_order = offsets.start >= previous.map_or(0, |it| it.offsets.end) && !offsets.is_empty();
@@ -190,6 +195,10 @@ fn scan(
             if missing <= 0 {
                 break;
             }
+            if header.last_offset_delta.saturating_sub(header.record_count) >= GAP_OFFSETS_MAX {
+                let first = blocking::in_place(|| first_record_offset(range, &bytes));
+                offsets.start = first.filter(|first| offsets.contains(first)).unwrap_or(offsets.start);
+            }
             missing -= (offsets.end - offsets.start.max(request.offset)).max(0);
         }
         position = bytes.end;
@@ -197,4 +206,13 @@ fn scan(
         batches.push(FoundBatch { offsets, bytes, is_deliverable, has_gaps });
     }
     Ok(batches)
+}
+
+/// `None` if the batch cannot be read, which its reader then notices.
+fn first_record_offset(range: &FileRange, bytes: &Range<usize>) -> Option<i64> {
+    let mut buffer = vec![0; bytes.len()];
+    range.read_at(&mut buffer, bytes.start).ok()?;
+    let batch = Batch::parse(&buffer.into()).ok()?;
+    batch.check_crc().ok()?;
+    Some(batch.records(DECOMPRESSED_BYTES_MAX).ok()?.next()?.ok()?.offset)
 }

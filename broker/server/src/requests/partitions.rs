@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_log::{EpochEnd, OffsetAndTimestamp};
-use millrace_metadata::acls::Operation;
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_partitions::fetch::READ_COMMITTED;
 use millrace_partitions::{FetchIsolation, Partition, Partitions};
@@ -246,7 +246,7 @@ pub(super) async fn delete_records(
             .map(|requested| {
                 (
                     requested.partition_index,
-                    allowed.and_then(|()| delete_before(partitions, &topic.name, requested)),
+                    allowed.and_then(|()| delete_before(partitions, access, &topic.name, requested)),
                 )
             })
             .collect();
@@ -270,6 +270,7 @@ pub(super) async fn delete_records(
 /// Deletes records on this broker. Returns the partition and its new log start offset.
 fn delete_before(
     partitions: &Partitions,
+    access: &Access,
     topic: &str,
     requested: &DeleteRecordsPartition,
 ) -> Result<(Arc<Partition>, i64), ErrorCode> {
@@ -280,7 +281,9 @@ fn delete_before(
     }
     // `Partition.deleteRecordsOnLeader`. A mirror follows the start of its source, whose policy may have changed.
     let policy = partition.log().config().retention.policy;
-    if policy.compact && !policy.delete && !partition.is_mirror() {
+    if partition.is_mirror() {
+        access.check(Operation::ALTER, Resource::CLUSTER)?;
+    } else if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let offset =

@@ -158,6 +158,11 @@ impl Slot {
     /// Whether an upload is due without a restore point. A closed segment is uploaded before retention or compaction gets it.
     fn has_backlog(&self) -> bool {
         let log = self.term.partition.log();
+        // Batches that the source has compacted make each step upload the whole log, so only restore points ask for one.
+        if self.term.partition.is_mirror() && log.config().retention.policy.compact {
+            return false;
+        }
+
         let uploaded = self.progress.map_or(0, |it| it.end_offset).max(log.start_offset());
         let indexed = self.progress.map_or(0, |it| it.indexed_offset).max(log.start_offset());
         self.lag_bytes() >= OBJECT_BYTES as u64

@@ -102,8 +102,14 @@ impl Groups {
             sample.departed = watched.map(|watched| watched.departed.clone()).unwrap_or_default();
 
             for topic in &mut sample.topics {
-                // A mirror imports the commits of groups that run at its source. They are unused until they have members here.
-                if !topic.has_members && image.configs.is_mirror(&topic.name) {
+                // A mirror imports the commits of groups that run at its source. They are unused until they join or commit here.
+                if !topic.has_members
+                    && image.configs.is_mirror(&topic.name)
+                    && shard
+                        .groups
+                        .positions_in(image, group, &topic.name)
+                        .is_none_or(|positions| !positions.has_leader_epochs())
+                {
                     topic.commit_age_ms = Some(i64::MAX);
                     topic.is_listed = false;
                 }
