@@ -25,9 +25,11 @@ spec:
           args:
             - mirror
             - run
-            # Your name for the source, and its topics.
+            # Your name for the source, and its topics. A pattern such as payments* works too, but it does not fill
+            # a topic that a Topic has created.
             - old
-            - payments*
+            - payments
+            - payments-eu
             - --source-bootstrap-server=old-bootstrap:9092
             - --source-command-config=/etc/source/client.properties
             - --command-config=/etc/kafka/client.properties

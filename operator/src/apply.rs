@@ -18,7 +18,7 @@ use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_e
 use crate::conditions::{LAGGING, READY, RESTORED, find};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::status::unmanageable;
-use crate::consumer_group::{self, ValidatedGroup, config, initialize, mirror, start, warnings};
+use crate::consumer_group::{self, ValidatedGroup, config, initialize, start, warnings};
 use crate::entity::EntityResource;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::ClusterMonitor;
@@ -266,8 +266,7 @@ impl Applier<'_> {
             (self.show)(&diff::group_configs(&group.id, &changes, self.color));
             problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
         }
-        let awaits_move = mirror::awaits_move(&ConsumerGroupStatus::default(), observation);
-        if problem.is_some() || awaits_move || !initialize::is_due(observation) {
+        if problem.is_some() || !initialize::is_due(observation) {
             return Ok((!changes.is_empty(), problem));
         }
         let offsets = initialize::start_offsets(self.monitor, group, observation).await?;

@@ -18,10 +18,13 @@ const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The detail of a promoted mirror's state that has the first offset of its producers in each partition.
 const FINAL_OFFSETS: &str = "final_offsets";
 
-/// The partitions that need a start offset now. A topic waits until all its partitions can be observed.
+/// The partitions that need a start offset now. A topic waits until all its partitions can be observed, and a
+/// mirror until its promotion.
 fn without_state(group: &GroupObservation) -> impl Iterator<Item = &TopicPartition> {
     let missing = group.counted().filter(|(partition, position)| {
-        position.share == Some(ShareState::Missing) && !group.errors.contains_key(&partition.topic)
+        position.share == Some(ShareState::Missing)
+            && !group.errors.contains_key(&partition.topic)
+            && !group.mirrors.contains(&partition.topic)
     });
     missing.filter(|_| group.members == 0).map(|(partition, _)| partition)
 }
@@ -57,9 +60,9 @@ pub async fn start_offsets(
     Ok(offsets)
 }
 
-/// Moves the start of a queue that has waited for a promotion back to that moment, because producers can be faster than the
-/// operator.
-pub(super) async fn include_records_since_promotion(
+/// Starts a queue that has waited for a promotion at that moment. Earlier jobs were done at the source, and later ones can
+/// arrive before the operator notices.
+pub(super) async fn start_at_promotion(
     monitor: &ClusterMonitor,
     observation: &GroupObservation,
     offsets: &mut BTreeMap<TopicPartition, i64>,
@@ -76,7 +79,7 @@ pub(super) async fn include_records_since_promotion(
         for (partition, offset) in offsets.iter_mut().filter(|(partition, _)| *partition.topic == *topic) {
             let promoted_at = ends[partition.partition as usize].as_i64().unwrap_or(0);
             let first = observation.positions.get(partition).map_or(0, |position| position.start);
-            *offset = promoted_at.max(first).min(*offset);
+            *offset = promoted_at.max(first);
         }
     }
     Ok(())

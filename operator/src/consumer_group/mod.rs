@@ -5,7 +5,7 @@ pub mod autoscale;
 mod busy_workers;
 pub mod config;
 pub mod initialize;
-pub(crate) mod mirror;
+mod mirror;
 pub mod reconcile;
 pub mod reset;
 pub mod scale;

@@ -127,7 +127,7 @@ impl EntityResource for ConsumerGroup {
         // The start depends on the configs, and members should not work without them.
         if problem.is_none()
             && initialize::is_due(&observation)
-            && !mirror::awaits_move(&reconciler.status, &observation)
+            && !mirror::has_lost_mirror(&reconciler.status, &observation)
         {
             problem = reconciler.initialize(monitor, group, &mut observation).await?;
         }
@@ -270,12 +270,14 @@ impl EntityReconciler<'_, ConsumerGroup> {
         let is_new = self.status.group_id.is_none() && self.status.offset_reset_history.is_none();
         let backup = monitor.cluster().and_then(|cluster| cluster.backup.as_ref()?.restored_from.clone());
         let cause = match backup {
+            _ if !observation.mirrors.is_empty() => "the group reads a mirror",
+            _ if !observation.exists() => return Ok(()),
             Some(_) => "the cluster was restored from a backup",
-            None if !observation.mirrors.is_empty() => "the group reads a mirror",
+            None if observation.reads_promoted => "the group reads a former mirror",
             None => return Ok(()),
         };
 
-        if let Some(spec) = group.reset.as_ref().filter(|_| is_new && observation.exists()) {
+        if let Some(spec) = group.reset.as_ref().filter(|_| is_new) {
             self.update_status(reset::status_without(&self.status, spec)).await?;
             let note = format!(
                 "{cause}, so the reset {} may have been applied before; to reset the offsets, set a new id",
@@ -361,7 +363,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
             return Ok(None);
         }
         if has(&self.status.conditions, MOVED, ConditionStatus::False) {
-            initialize::include_records_since_promotion(monitor, observation, &mut offsets).await?;
+            initialize::start_at_promotion(monitor, observation, &mut offsets).await?;
         }
 
         let problem = initialize::apply(monitor, group, &offsets, observation).await?;

@@ -8,6 +8,7 @@ use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
 use millrace_crds::{DeletionPolicy, Topic, TopicOrigin, TopicSpec, TopicStatus};
 use millrace_metadata::acls::ResourceKind;
+use millrace_metadata::config::MIRROR_STATE;
 use tokio::sync::Semaphore;
 
 use super::apply::{ApplyOutcome, Creation, apply_with_warnings};
@@ -204,6 +205,14 @@ impl EntityResource for Topic {
 
     fn deletes_entity(&self, status: &TopicStatus) -> bool {
         status.origin.is_some_and(|origin| deletion_policy(&self.spec, origin) == DeletionPolicy::Delete)
+    }
+
+    /// The topic may have become a mirror since the last reconcile, and then counts as adopted.
+    async fn is_foreign(&self, admin: &Admin) -> Result<bool, ClientError> {
+        if self.spec.deletion_policy.is_some() {
+            return Ok(false);
+        }
+        Ok(!admin.topic_setting(vec![self.entity().name], MIRROR_STATE).await?.is_empty())
     }
 
     async fn delete(admin: &Admin, name: &str) -> Result<(), ClientError> {

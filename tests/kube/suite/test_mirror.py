@@ -27,15 +27,15 @@ spec:
 
 
 @pytest.fixture
-def clusters(operator: Namespace, shell: Shell) -> Iterator[KafkaNamespace]:
-    with kafka_namespace(shell, "mirror", CLUSTERS) as kafka:
+def clusters(operator: Namespace, shell: Shell, namespace: Namespace) -> Iterator[KafkaNamespace]:
+    with kafka_namespace(shell, "mirror", CLUSTERS + f"  allowedNamespaces: [{namespace.name}]\n") as kafka:
         kafka.wait_ready("brokercluster/old")
         yield kafka
         stop_pods(shell, kafka.name)
 
 
 @pytest.mark.long
-def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace) -> None:
+def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace, namespace: Namespace) -> None:
     kafka = clusters
 
     def millrace(cluster: str, line: str, stdin: str = "") -> str:
@@ -73,13 +73,21 @@ def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace) -
     assert (adopted["status"]["origin"], adopted["status"]["partitions"]) == ("Adopted", 1)
     assert not adopted["metadata"].get("finalizers")
 
+    # A tenant gets neither a mirror nor the reports of its process.
+    tenant = KafkaNamespace(kafka.shell, namespace.name)
+    for resource, name in [("payments", "payments"), ("reports", "__millrace_mirror")]:
+        tenant.apply(topic(resource, topicName=name, clusterRef={"name": "main", "namespace": kafka.name}))
+    tenant.wait_condition("topic payments", "Ready", "False", "ResourceConflict")
+    tenant.wait_for("topic reports", "is refused", lambda found: "belongs to the cluster's mirrors" in json.dumps(found))
+    tenant.kubectl("delete topics --all")
+
     # The groups' resources start nothing, repeat no old reset, and raise no alarm.
     until("billing is ready to move", lambda: states_of_groups() == {"billing": "ready"}, 30, 1)
     scaling = {"targetRef": {"name": "billing"}, "minReplicas": 2, "maxReplicas": 2, "lagPerReplica": 1}
     reset = {"id": "last-year", "to": {"position": "Earliest"}}
     kafka.apply(CONSUMERS)
     kafka.apply(group("billing", topics=["payments"], autoscaling=scaling, maxLag={"records": 1}, offsetReset=reset))
-    kafka.apply(group("receipts", type="Share", topics=["payments"]))
+    kafka.apply(group("receipts", type="Share", topics=["payments"], config={"share.auto.offset.reset": "earliest"}))
     kafka.wait_condition("consumergroup receipts", "Moved", "False", "NotMoved")
     kafka.wait_condition("consumergroup billing", "KeepingUp", "Unknown", "Unused")
     waiting = kafka.get("consumergroup billing")["status"]
@@ -88,6 +96,16 @@ def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace) -
     assert (waiting["lagRecords"], kafka.get("deployment billing")["spec"]["replicas"]) == (2, 0)
     assert "Initialized" not in dict(kafka.events("receipts"))
 
+    # They also wait while the mirror is deleted and begins again.
+    kafka.kubectl("scale deployment/mirror --replicas 0")
+    kafka.wait_for("pods --selector app=mirror", "have stopped", lambda found: not found["items"])
+    millrace("main", "topics delete payments --yes")
+    kafka.wait_for("topic payments", "is created again", lambda found: (found["status"].get("origin"), found["status"]["partitions"]) == ("Created", 1))
+    kafka.wait_for("consumergroup billing", "has no lag", lambda found: not found["status"].get("lagRecords"))
+    kafka.kubectl("scale deployment/mirror --replicas 1")
+    kafka.wait_for("consumergroup billing", "has its positions again", lambda found: found["status"].get("lagRecords") == 2)
+    assert "Scaled" not in dict(kafka.events("billing"))
+
     # The first member continues at the source's position, and autoscaling takes over.
     kafka.kubectl("scale deployment/billing --replicas 1")
     kafka.wait_for("deployment billing", "is scaled", lambda found: found["spec"]["replicas"] == 2)
@@ -95,7 +113,7 @@ def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace) -
     printed = kafka.kubectl("logs -l app=billing --tail -1").split()
     assert [word for word in printed if word.startswith("paid-")] == ["paid-3", "paid-4"]
 
-    # The queue gets a job that arrives before the operator has seen the promotion.
+    # The queue gets no old job, but one that arrives before the operator has seen the promotion.
     kafka.kubectl("annotate consumergroup receipts millrace.dev/pause=true")
     mirror("promote 'payments*' --use-target billing --quiet-time 2s --timeout 30s")
     kafka.produce("payments", "paid-5")

@@ -20,12 +20,17 @@ pub(super) async fn add(
     }
 
     let names = BTreeSet::from_iter(observations.iter().flatten().flat_map(topics));
-    let mut states =
-        admin.topic_setting(names.iter().map(ToString::to_string).collect(), MIRROR_STATE).await?;
-    states.retain(|_, state| MirrorState::parse(state).is_none_or(|state| state.is_read_only()));
+    let states = admin.topic_setting(names.iter().map(ToString::to_string).collect(), MIRROR_STATE).await?;
+    let is_promoted = |state: &String| MirrorState::parse(state).is_some_and(|state| !state.is_read_only());
 
     for group in observations.iter_mut().flatten() {
-        group.mirrors = topics(group).into_iter().filter(|topic| states.contains_key(&**topic)).collect();
+        for topic in topics(group) {
+            match states.get(&*topic).map(is_promoted) {
+                Some(true) => group.reads_promoted = true,
+                Some(false) => _ = group.mirrors.insert(topic),
+                None => {}
+            }
+        }
     }
     Ok(())
 }
