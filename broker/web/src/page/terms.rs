@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::view::View;
-use super::{may_describe_topic, read_status, starting};
+use super::{cache, may_describe_topic, starting};
 use crate::HttpState;
 
 /// No topic has a longer name.
