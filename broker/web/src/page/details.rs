@@ -102,12 +102,20 @@ pub(super) async fn find_group(
         && let Some(described) = &group.described
     {
         Group { description: described.clone(), commits: group.commits.clone() }
-    } else if view.reports.keys().any(|id| view.is_unreachable(*id)) {
+    } else if is_cut_off(view, name) {
         service.describe_group_within(principal, name, WAIT_MAX).await?
     } else {
         service.describe_group(principal, name).await?
     };
     Ok(service.with_workers(principal, group).await)
+}
+
+/// Whether brokers do not answer, and the view has already waited in vain for this group or its lag.
+fn is_cut_off(view: &View, name: &str) -> bool {
+    let is_incomplete = view.groups.get(name).is_none_or(|group| {
+        group.is_queue() && group.commits.iter().any(|commit| commit.unfinished.is_none())
+    });
+    is_incomplete && view.reports.keys().any(|id| view.is_unreachable(*id))
 }
 
 /// The members and partitions of a group.

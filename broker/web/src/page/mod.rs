@@ -384,7 +384,11 @@ async fn get_search(
         return refusal.into_response();
     }
 
-    let status = cache::recent_status(&state, &service).await;
+    let mut status = cache::recent_status(&state, &service).await;
+    if blocking::in_place(|| search.needs_remote_ends(action, &service.image(), &status.view)) {
+        status = cache::current_status(&state, &service).await;
+    }
+
     let (lock, pause_max) = match search.is_browsing(action) {
         true => (&state.page.browsing, search::BROWSING_PAUSE_MAX),
         false => (&state.page.search, Duration::MAX),

@@ -34,6 +34,7 @@ const PREVIEW_MAX = 200;
  * @property {[string, string | null][]} headers
  * @property {(string | null)[]} headers_hex
  * @property {number} header_count
+ * @property {boolean} has_cut_header
  * @property {boolean} decoded
  * @property {string | null} not_decoded
  * @property {number | null} producer_id
@@ -102,11 +103,13 @@ function recordBody(record) {
   const cutValue = !whole && firstPart(record.value_bytes, record.value_hex);
   const cutKey = !whole && firstPart(record.key_bytes, record.key_hex);
   const lacksHeaders = !whole && record.header_count > record.headers.length;
-  const isCut = cutValue || cutKey || lacksHeaders;
+  const hasCutHeader = !whole && record.has_cut_header;
+  const isCut = cutValue || cutKey || hasCutHeader || lacksHeaders;
   const notes = [
     cutValue || (record.value_bytes !== null && bytes(record.value_bytes)),
     cutKey && `key: ${cutKey}`,
     lacksHeaders && `first ${record.headers.length} of ${count(record.header_count)} headers`,
+    hasCutHeader && "a long header is cut off",
     record.decoded && "decoded with its schema",
     record.not_decoded && `not decoded: ${record.not_decoded}`,
     record.producer_id !== null && `${record.marker ? `${record.marker} marker` : "transaction"} of producer ${record.producer_id}`,

@@ -247,6 +247,7 @@ pub(super) fn record_json(
 ) -> Value {
     let [key, value] = readable(record, decoded);
     let headers = record.headers().take(HEADERS_MAX);
+    let has_cut_header = headers.clone().any(|(key, value)| is_cut(key) || value.is_some_and(is_cut));
     json!({
         "partition": index,
         "offset": record.offset,
@@ -260,6 +261,7 @@ pub(super) fn record_json(
         "not_decoded": decoded.value.as_ref().and_then(|json| json.as_ref().err()),
         "headers": Vec::from_iter(headers.clone().map(|(key, value)| [text(Some(key)), text(value)])),
         "header_count": record.headers().count(),
+        "has_cut_header": has_cut_header,
         "key_bytes": key.map(<[u8]>::len),
         "headers_hex": Vec::from_iter(headers.map(|(_, value)| hex(value))),
         "dead_letter": DeadLetter::parse(record.headers()),
@@ -267,6 +269,10 @@ pub(super) fn record_json(
         "aborted": visibility == Visibility::Aborted,
         "unstable": visibility == Visibility::Unstable,
     })
+}
+
+fn is_cut(bytes: &[u8]) -> bool {
+    bytes.len() > TEXT_BYTES_MAX || (bytes.len() > HEX_BYTES_MAX && escape::is_binary(bytes))
 }
 
 /// The first bytes in hexadecimal, if they are binary.

@@ -40,7 +40,7 @@ pub(super) async fn get_terms(
     Query(terms): Query<Terms>,
 ) -> Response {
     let Some(service) = state.service.get().cloned() else { return starting() };
-    let status = read_status(&state, service).await;
+    let status = cache::recent_status(&state, &service).await;
     // Like the steps of searches, these requests run one at a time.
     let _turn = state.page.search.lock().await;
     match blocking::in_place(|| terms.read(&status.view, &access)) {

@@ -143,6 +143,18 @@ impl Search {
         !matches!(action, Action::Oldest) && !self.is_filtered() && !is_pattern(self.topics())
     }
 
+    /// Whether it takes end offsets from the report of a running broker. With an old report, it would miss the newest records.
+    pub(super) fn needs_remote_ends(&self, action: Action, image: &ClusterImage, view: &View) -> bool {
+        let topics = image.topics.iter().filter(|topic| topic_matches(self.topics(), &topic.name));
+        let mut partitions = topics.flat_map(|topic| topic.partitions.values());
+        !matches!(action, Action::Newest)
+            && partitions.any(|partition| {
+                !partition.isr.contains(&view.node_id)
+                    && partition.leader >= 0
+                    && !view.is_unreachable(partition.leader)
+            })
+    }
+
     fn is_filtered(&self) -> bool {
         !self.filter.conditions.is_empty() || self.filter.from_ms.or(self.filter.to_ms).is_some()
     }
