@@ -163,7 +163,10 @@ impl Jobs {
                     reason = message,
                     "creating the topic of a queue with the default retention, which can delete jobs"
                 );
-                settings.retain(|(key, _)| *key == DEAD_LETTER_ENABLE);
+                // Without a limit for the backlog, only retention keeps the disks from filling.
+                settings.retain(|(key, _)| {
+                    [DEAD_LETTER_ENABLE, "cleanup.policy", "max.message.bytes"].contains(key)
+                });
                 self.service.create_topic(sender, name, &settings).await
             }
             result => result,
