@@ -148,7 +148,7 @@ def test_topics_settings_and_partitions_are_followed_until_the_promotion(source:
     wait_for_copy(source, target, "follow", mirror)
     assert "is a mirror of 'follow'" in target.error(f"mirror run second follow {source_options(source)}")
 
-    source.run("config set topic follow retention.ms=990000000 retention.bytes=999999999 --yes")
+    source.run("config set topic follow retention.ms=990000000 retention.bytes=999999999")
     source.run("kafka-topics --alter --topic follow --partitions 3")
     write(source, "follow", 4, 2)
     create(source, "follow-later", 1)
