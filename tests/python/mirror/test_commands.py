@@ -144,7 +144,8 @@ def test_the_user_chooses_the_start_in_a_partition_without_a_commit(source: Comm
 def test_topics_settings_and_partitions_are_followed_until_the_promotion(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
     create(source, "follow", 10, 10, options="--config retention.ms=900000000")
     create(target, "follow", 0, options="--config retention.bytes=123456789")
-    mirror = start_mirror(source, target, "follow 'follow*'")
+    assert "name it to fill it" in target.error(f"mirror run follow 'follow*' {source_options(source)}")
+    mirror = start_mirror(source, target, "follow follow 'follow*'")
     wait_for_copy(source, target, "follow", mirror)
     assert "is a mirror of 'follow'" in target.error(f"mirror run second follow {source_options(source)}")
 
@@ -263,3 +264,31 @@ def test_schemas_are_mirrored_or_ignored(source: Commands, new_broker: Callable[
     done = used.run("consume typed --to latest --decode")
     assert "age" not in done.stdout
     assert "--ignore-schemas" in done.stderr
+
+
+@pytest.mark.long
+def test_unread_records_that_only_the_source_has_block_the_promotion(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    create(source, "shorter", 20)
+    commit(source, "shorter", "shorter", 5)
+    wait_for_copy(source, target, "shorter", start_mirror(source, target, "shorter shorter"))
+    target.run("topics trim shorter --before 10 --yes")
+    assert "has not read offsets 5 to 9 of shorter-0" in target.error(f"mirror promote shorter {SOON}", 3)
+
+    commit(source, "shorter", "shorter", 10)
+    assert "offsets 0 to 9 of shorter-0" in target.run(f"mirror promote shorter {SOON}").stderr
+
+
+@pytest.mark.long
+def test_the_first_copy_begins_later_if_the_source_deletes_its_oldest_records(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    source.write_orders("overtaken", 30_000)
+    source.run("kafka-configs --alter --entity-type clients --entity-name slow --add-config consumer_byte_rate=500000")
+    mirror = start_mirror(source, target, "overtaken overtaken --source-property client.id=slow")
+    until("the first copy has begun", lambda: status(target, "overtaken").get("lag"))
+    mirror.kill()
+    assert 0 < max(offsets(target, "overtaken")) < 9000
+
+    source.run("topics trim overtaken --before 9000 --yes")
+    mirror = start_mirror(source, target, "overtaken overtaken")
+    target.run(f"mirror promote overtaken {SOON}")
+    assert "during the first copy" in mirror.log.read_text()
+    assert read(target, "overtaken") == read(source, "overtaken")

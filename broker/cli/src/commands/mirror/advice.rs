@@ -13,9 +13,7 @@ pub(super) fn shell_word(name: &str) -> String {
 
 pub(super) fn advice(topic: &str, phase: MirrorPhase, report: Option<&Report>) -> Vec<String> {
     match phase {
-        MirrorPhase::Copying if report.is_some_and(|report| report.groups.is_empty()) => {
-            vec!["the source shows no group of this topic; if there are some, its login needs Describe on them".to_owned()]
-        }
+        MirrorPhase::Copying => report.map(|report| before_promotion(topic, report)).unwrap_or_default(),
         MirrorPhase::Stopped => vec![
             format!(
                 "to keep what is copied and abandon the source, run `millrace mirror promote {topic} --force`"
@@ -32,6 +30,30 @@ pub(super) fn advice(topic: &str, phase: MirrorPhase, report: Option<&Report>) -
         MirrorPhase::Promoted => report.map(|report| for_late_records(topic, report)).unwrap_or_default(),
         _ => Vec::new(),
     }
+}
+
+fn before_promotion(topic: &str, report: &Report) -> Vec<String> {
+    let mut lines = Vec::from_iter(only_at_source(topic, report));
+    if report.groups.is_empty() {
+        lines.push(
+            "the source shows no group of this topic; if there are some, its login needs Describe on them"
+                .to_owned(),
+        );
+    }
+    lines
+}
+
+pub(super) fn only_at_source(topic: &str, report: &Report) -> Option<String> {
+    let progress = report
+        .partitions
+        .iter()
+        .find(|progress| progress.source_end.is_some() && progress.source_start < progress.start)?;
+    Some(format!(
+        "the target has deleted records that the source still has, such as offsets {} to {} of {topic}-{}; compare the retention of both",
+        progress.source_start,
+        progress.start - 1,
+        progress.partition
+    ))
 }
 
 fn for_late_records(topic: &str, report: &Report) -> Vec<String> {

@@ -29,6 +29,7 @@ pub(super) enum Kind {
     Comparison,
     Group,
     Choice,
+    Lost,
     Uncommitted,
     Schemas,
     /// The user has chosen the source's positions, and the target still has others.
@@ -38,7 +39,7 @@ pub(super) enum Kind {
 impl Kind {
     /// Whether waiting does not help.
     pub(super) fn needs_user(self) -> bool {
-        matches!(self, Self::Stopped | Self::Choice | Self::Uncommitted | Self::Schemas)
+        matches!(self, Self::Stopped | Self::Choice | Self::Lost | Self::Uncommitted | Self::Schemas)
     }
 }
 
@@ -188,6 +189,14 @@ fn of_group(
             Kind::Choice,
             format!(
                 "has its own positions on the target; promote with --use-target {word} if it has moved, or with --use-source {word} if that was a trial"
+            ),
+        ));
+    }
+    if let Some((partition, first, last)) = group.lost.filter(|_| !group.has_moved() && choice.is_le()) {
+        return Some((
+            Kind::Lost,
+            format!(
+                "has not read offsets {first} to {last} of {topic}-{partition}, which the target has deleted; let it read them at the source, or give them up with --use-target {word}"
             ),
         ));
     }

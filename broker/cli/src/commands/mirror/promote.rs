@@ -11,7 +11,7 @@ use super::blockers::{Blocker, Kind, QUIET_MS, Terms, blockers, report_of};
 use super::journal::Journal;
 use super::report::Report;
 use super::state::{self, MirrorTopic};
-use super::{BLOCKED, seal};
+use super::{BLOCKED, advice, seal};
 use crate::commands::failure::Failure;
 use crate::commands::screen::Screen;
 use crate::commands::session::{Session, partitions_of};
@@ -95,6 +95,9 @@ fn describe(
     if let Some(report) = report {
         let names = if groups.is_empty() { "none".to_owned() } else { groups.join(", ") };
         screen.note(format!("Groups of {topic} that the source shows to the mirror's login: {names}."));
+        if let Some(warning) = advice::only_at_source(topic, report) {
+            screen.warn(warning);
+        }
         let checked = Vec::from_iter(report.partitions.iter().map(|progress| progress.end));
         if final_offsets.as_ref().is_some_and(|offsets| *offsets != checked) {
             screen.warn(format!(

@@ -39,6 +39,9 @@ pub(super) struct Progress {
     pub(super) partition: i32,
     pub(super) source_start: i64,
     pub(super) source_end: Option<i64>,
+    /// The source's end at the first fetch. The first copy lasts until the mirror has reached it.
+    pub(super) first_end: Option<i64>,
+    pub(super) start: i64,
     pub(super) end: i64,
     /// Both sides have the same records before this offset.
     pub(super) compared: i64,
@@ -72,6 +75,8 @@ pub(super) struct Group {
     pub(super) is_behind: bool,
     /// The partitions with records in which it has no commit on either side.
     pub(super) uncommitted: Vec<i32>,
+    /// A partition, and the first and last offset that the group has not read and that only the source still has.
+    pub(super) lost: Option<(i32, i64, i64)>,
     /// By partition, the imported offset that the target had, and those that were sent since.
     pub(super) imported: BTreeMap<i32, Vec<i64>>,
     /// The offsets at the source.
@@ -83,6 +88,7 @@ pub(super) struct Group {
 pub(super) enum GroupState {
     Active,
     Behind,
+    Lost,
     Uncommitted,
     Ready,
     Moved,
@@ -106,6 +112,8 @@ impl Group {
             GroupState::Active
         } else if self.is_behind {
             GroupState::Behind
+        } else if self.lost.is_some() {
+            GroupState::Lost
         } else if self.uncommitted.is_empty() {
             GroupState::Ready
         } else {
@@ -120,6 +128,7 @@ impl GroupState {
         match self {
             Self::Active => ("active", "runs at the source"),
             Self::Behind => ("behind", "its positions are not copied yet"),
+            Self::Lost => ("lost", "needs records that the target has deleted"),
             Self::Uncommitted => ("uncommitted", "needs a start in some partitions"),
             Self::Ready => ("ready", "can start on the target"),
             Self::Moved => ("moved", "has its own positions on the target"),

@@ -102,13 +102,22 @@ pub(super) fn check(
 /// The ends of the partitions whose leaders answer.
 pub(super) async fn ends(
     admin: &Admin,
+    partitions: Vec<TopicPartition>,
+    isolation: IsolationLevel,
+) -> BTreeMap<TopicPartition, i64> {
+    offsets(admin, partitions, OffsetSpec::Latest, isolation).await
+}
+
+pub(super) async fn offsets(
+    admin: &Admin,
     mut partitions: Vec<TopicPartition>,
+    spec: OffsetSpec,
     isolation: IsolationLevel,
 ) -> BTreeMap<TopicPartition, i64> {
     let cluster = admin.client().cluster();
     partitions.retain(|partition| cluster.partition(partition).is_none_or(|view| view.leader.is_some()));
 
-    let wanted = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
+    let wanted = partitions.into_iter().map(|partition| (partition, spec)).collect();
     let listed = admin.list_offsets(wanted, isolation).await.unwrap_or_default();
     listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset))).collect()
 }

@@ -24,8 +24,9 @@ const REST_MS: i64 = 2000;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a pair of leaders is read before the others have their turn.
 const TURN: Duration = Duration::from_secs(10);
-const ROUTES_AT_ONCE: usize = 4;
-const FETCH_BYTES: i32 = 1 << 20;
+const ROUTES_AT_ONCE: usize = 3;
+const PARTITIONS_AT_ONCE: usize = 4;
+const FETCH_BYTES: i32 = 512 << 10;
 
 pub(super) async fn run(process: Rc<Process>) {
     let mut last_pass = Instant::now();
@@ -80,21 +81,25 @@ async fn take_turn(link: &Link, mut partitions: Vec<Partition>) {
     // A large topic must not delay the promotion of a small one.
     partitions.sort_by_key(|partition| remaining(partition).end - remaining(partition).start);
 
-    for partition in partitions {
-        while started.elapsed() < TURN
-            && partition.mirror.is_copying.get()
-            && !remaining(&partition).is_empty()
-        {
-            match step(link, &partition, remaining(&partition), FETCH_BYTES).await {
-                Ok((next, _)) => partition.update(|progress| progress.compared = next.min(progress.end)),
-                Err(Fault::Stop(reason)) => partition.mirror.stop(reason),
-                Err(Fault::Retry(problem)) => {
-                    link.process.warn("the comparison", &format!("the comparison is delayed: {problem}"));
-                    break;
+    let turns = futures_util::stream::iter(partitions).for_each_concurrent(
+        PARTITIONS_AT_ONCE,
+        |partition| async move {
+            while started.elapsed() < TURN
+                && partition.mirror.is_copying.get()
+                && !remaining(&partition).is_empty()
+            {
+                match step(link, &partition, remaining(&partition), FETCH_BYTES).await {
+                    Ok((next, _)) => partition.update(|progress| progress.compared = next.min(progress.end)),
+                    Err(Fault::Stop(reason)) => partition.mirror.stop(reason),
+                    Err(Fault::Retry(problem)) => {
+                        link.process.warn("the comparison", &format!("the comparison is delayed: {problem}"));
+                        break;
+                    }
                 }
             }
-        }
-    }
+        },
+    );
+    turns.await;
 }
 
 /// Returns whether both sides have a record at any of the offsets.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use millrace_client::IsolationLevel;
 use millrace_protocol::ErrorCode;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::batches::fit;
 use super::link::{FetchResults, Fetched, Link, Wanted};
@@ -44,8 +44,10 @@ struct Cursor {
     /// The offset after the last fetched batch. `None` until the partition is resumed.
     next: Option<i64>,
     retry_at: Instant,
-    /// What the next request appends, and the number of its records.
-    unsent: Option<(Write, i64)>,
+    /// The number of records and bytes that the next request appends.
+    unsent: Option<(i64, i64)>,
+    /// Their batches, which are freed as soon as they are appended.
+    write: Cell<Option<Write>>,
     /// An end that the source had at a time. A busy partition may never reach the newest one.
     goal: Option<(i64, i64)>,
 }
@@ -65,14 +67,27 @@ pub(super) async fn run(process: Rc<Process>, route: Route, inbox: Inbox) {
 
 /// Copies until a connection fails.
 async fn copy(link: &Link, inbox: &Inbox, cursors: &mut Vec<Cursor>) -> Fault {
-    let mut fetch_at = Instant::now();
+    let mut has_backlog = false;
+    let mut permit = None;
     while !link.is_closed() {
         reassign(inbox, cursors);
         let has_resumed = resume_some(link, cursors).await;
 
-        let wait_ms = if has_resumed { 0 } else { FETCH_WAIT_MS };
-        let ((fetched_ms, fetched), failed) =
-            tokio::join!(fetch(link, cursors, fetch_at, wait_ms), append(link, cursors));
+        let unsent_permit = permit.take();
+        let fetching = async {
+            if has_backlog || has_resumed {
+                permit = link.process.backlog_fetches.acquire().await.ok();
+            } else {
+                sleep(FETCH_INTERVAL).await;
+            }
+            fetch(link, cursors, if permit.is_some() { 0 } else { FETCH_WAIT_MS }).await
+        };
+        let appending = async {
+            let failed = append(link, cursors).await;
+            drop(unsent_permit);
+            failed
+        };
+        let ((fetched_ms, fetched), failed) = tokio::join!(fetching, appending);
         for (index, fault) in failed {
             cursors[index].fail(fault);
         }
@@ -97,13 +112,10 @@ async fn copy(link: &Link, inbox: &Inbox, cursors: &mut Vec<Cursor>) -> Fault {
             }
         }
 
-        // Partitions that got nothing come first in the next fetch.
-        cursors.sort_by_key(|cursor| cursor.unsent.is_some());
-        let has_records = cursors.last().is_some_and(|cursor| cursor.unsent.is_some());
-        let is_behind = cursors.iter().any(|cursor| {
-            cursor.next.is_some() && cursor.next < cursor.assignment.partition.progress().source_end
-        });
-        fetch_at = Instant::now() + if has_records && is_behind { Duration::ZERO } else { FETCH_INTERVAL };
+        // A partition with a backlog can fill a fetch, so it lets the others go first in the next one.
+        cursors.sort_by_key(|cursor| cursor.unsent.is_some() && cursor.is_behind());
+        has_backlog =
+            cursors.iter().any(Cursor::is_behind) && cursors.iter().any(|cursor| cursor.unsent.is_some());
     }
     Fault::Retry("a leader has closed its connection".to_owned())
 }
@@ -124,6 +136,7 @@ fn reassign(inbox: &Inbox, cursors: &mut Vec<Cursor>) {
                 next: None,
                 retry_at: Instant::now(),
                 unsent: None,
+                write: Cell::new(None),
                 goal: None,
             });
         }
@@ -160,15 +173,7 @@ async fn resume_some(link: &Link, cursors: &mut [Cursor]) -> bool {
 }
 
 /// Returns the time of the request, too.
-async fn fetch(
-    link: &Link,
-    cursors: &[Cursor],
-    at: Instant,
-    wait_ms: i32,
-) -> (i64, Result<FetchResults, Fault>) {
-    if at > Instant::now() {
-        sleep_until(at).await;
-    }
+async fn fetch(link: &Link, cursors: &[Cursor], wait_ms: i32) -> (i64, Result<FetchResults, Fault>) {
     let wanted = Vec::from_iter(cursors.iter().filter_map(|Cursor { assignment, next, .. }| {
         Some(Wanted {
             partition: &assignment.partition,
@@ -189,13 +194,13 @@ async fn fetch(
 
 /// Returns the indexes of the cursors that have failed.
 async fn append(link: &Link, cursors: &[Cursor]) -> Vec<(usize, Fault)> {
-    let writes = cursors.iter().filter_map(|cursor| Some(cursor.unsent.as_ref()?.0.clone()));
+    let writes = cursors.iter().filter_map(|cursor| cursor.write.take());
     let mut results = link.append(writes.collect()).await;
 
     let now_ms = units::now_ms();
     let mut failed = Vec::new();
     for (index, cursor) in cursors.iter().enumerate() {
-        let Some((write, records)) = &cursor.unsent else { continue };
+        let Some((records, bytes)) = cursor.unsent else { continue };
         let partition = &cursor.assignment.partition;
         let mirror = &partition.mirror;
         match results.remove(partition.id()).unwrap_or_else(|| Err(requests::no_leader(partition.id()))) {
@@ -204,7 +209,7 @@ async fn append(link: &Link, cursors: &[Cursor]) -> Vec<(usize, Fault)> {
                 partition.state.problem.take();
                 mirror.appended_ms.set(now_ms);
                 mirror.copied_records.update(|count| count + records);
-                mirror.copied_bytes.update(|bytes| bytes + write.records.len() as i64);
+                mirror.copied_bytes.update(|count| count + bytes);
             }
             Err(error) => failed.push((index, Side::Target.failure(&mirror.name, error).into())),
         }
@@ -213,10 +218,15 @@ async fn append(link: &Link, cursors: &[Cursor]) -> Vec<(usize, Fault)> {
 }
 
 impl Cursor {
+    fn is_behind(&self) -> bool {
+        self.next.is_some() && self.next < self.assignment.partition.progress().source_end
+    }
+
     fn fail(&mut self, fault: Fault) {
         self.assignment.partition.fail(fault);
         self.next = None;
         self.unsent = None;
+        self.write.set(None);
         self.retry_at = Instant::now() + RETRY_INTERVAL;
     }
 
@@ -232,6 +242,8 @@ impl Cursor {
         partition.update(|progress| {
             progress.source_start = fetched.start;
             progress.source_end = Some(fetched.end);
+            // After a lost report, a mirror with records counts as having caught up.
+            progress.first_end.get_or_insert(if end > fetched.start { end } else { fetched.end });
             progress.end = end;
             progress.seen_ms = Some(fetched_ms);
             let earlier_ms = reached_ms.or(progress.caught_up_ms).filter(|_| end < fetched.end);
@@ -253,7 +265,7 @@ impl Cursor {
         {
             return Err(Fault::Stop(format!(
                 "{id} was behind for {}, but the source keeps tombstones for only {} (delete.retention.ms) and has compacted \
-                 offsets {end} to {}, so deleted keys could keep their values",
+                 offsets {end} to {}, so deleted keys could keep their values; a new mirror needs a value there that outlasts its first copy",
                 units::duration(partition.behind_ms()),
                 units::duration(limit_ms),
                 fitted.end - 1
@@ -261,7 +273,8 @@ impl Cursor {
         }
         if fitted.end > end {
             self.next = Some(fitted.end);
-            self.unsent = Some((partition.write(end..fitted.end, fitted.batches), fitted.records));
+            self.unsent = Some((fitted.records, fitted.batches.len() as i64));
+            self.write.set(Some(partition.write(end..fitted.end, fitted.batches)));
         }
         Ok(())
     }

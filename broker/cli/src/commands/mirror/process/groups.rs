@@ -9,6 +9,8 @@ use millrace_protocol::ErrorCode;
 use super::shared::Process;
 use crate::commands::mirror::requests::Side;
 
+const GROUPS_AT_ONCE: usize = 100;
+
 pub(super) type Commits = BTreeMap<i32, CommittedOffset>;
 
 /// A group in one cluster.
@@ -33,10 +35,15 @@ impl Groups {
     pub(super) async fn read(process: &Process, remembered: &BTreeSet<String>) -> Self {
         let mut groups = Self::default();
         let mut names = remembered.clone();
+        let mut running = BTreeSet::<String>::new();
         let listed = process.source.list_groups(ListGroupsOptions::default()).await.and_then(|listings| {
-            names.extend(
-                listings.groups.into_iter().filter(|group| !group.is_share()).map(|group| group.group),
-            );
+            for group in listings.groups.into_iter().filter(|group| !group.is_share()) {
+                // Only the list shows that a group of Kafka Streams' own protocol has members.
+                if !["", "Empty", "Dead"].contains(&group.state.as_str()) {
+                    running.insert(group.group.clone());
+                }
+                names.insert(group.group);
+            }
             listings.errors.into_iter().next().map_or(Ok(()), Err)
         });
         groups.problem = listed
@@ -47,7 +54,8 @@ impl Groups {
         for (name, result) in positions(process, &process.source, Vec::from_iter(names)).await {
             match result {
                 Ok(source) if source.topics.is_empty() && !remembered.contains(&name) => {}
-                Ok(source) => {
+                Ok(mut source) => {
+                    source.has_members |= running.contains(&name);
                     sources.insert(name, source);
                 }
                 // A login with Describe on the cluster lists the groups of all other teams, too.
@@ -76,8 +84,21 @@ impl Groups {
     }
 }
 
-/// Reads the members first, so that the commits of a group without members are its last ones.
+/// Asks for few groups at a time, because the answers also have their commits in all other topics.
 async fn positions(
+    process: &Process,
+    admin: &Admin,
+    names: Vec<String>,
+) -> BTreeMap<String, Result<Positions, ClientError>> {
+    let mut groups = BTreeMap::new();
+    for names in names.chunks(GROUPS_AT_ONCE) {
+        groups.append(&mut read_positions(process, admin, names.to_vec()).await);
+    }
+    groups
+}
+
+/// Reads the members first, so that the commits of a group without members are its last ones.
+async fn read_positions(
     process: &Process,
     admin: &Admin,
     names: Vec<String>,
@@ -87,19 +108,22 @@ async fn positions(
 
     let mut groups = BTreeMap::new();
     for (name, details) in admin.describe_group_details(names).await {
-        let members = details
-            .map(|details| details.description.members)
-            .or_else(|error| if is_missing(&error) { Ok(Vec::new()) } else { Err(error) });
-        let positions = members.map(|members| {
-            let subscribed = members.iter().flat_map(|member| &member.subscription).map(String::as_str);
-            let assigned =
-                members.iter().flat_map(|member| &member.assignment).map(|partition| &*partition.topic);
-            let topics = subscribed.chain(assigned).filter(|topic| is_mirrored(topic));
-            Positions {
-                has_members: !members.is_empty(),
-                topics: topics.map(|topic| (Arc::from(topic), Commits::new())).collect(),
+        let positions = match details.map(|details| details.description.members) {
+            Ok(members) => {
+                let subscribed = members.iter().flat_map(|member| &member.subscription).map(String::as_str);
+                let assigned =
+                    members.iter().flat_map(|member| &member.assignment).map(|partition| &*partition.topic);
+                let topics = subscribed.chain(assigned).filter(|topic| is_mirrored(topic));
+                let topics = topics.map(|topic| (Arc::from(topic), Commits::new())).collect();
+                Ok(Positions { has_members: !members.is_empty(), topics })
             }
-        });
+            // A member reads a topic that the login may not describe (KAFKA-18813).
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                Ok(Positions { has_members: true, ..Positions::default() })
+            }
+            Err(error) if is_missing(&error) => Ok(Positions::default()),
+            Err(error) => Err(error),
+        };
         groups.insert(name, positions);
     }
 

@@ -25,6 +25,7 @@ pub(super) fn plan(
 ) -> Commits {
     observe(group, source, target, now_ms);
     group.uncommitted.clear();
+    group.lost = None;
     group.is_behind = source.commits.keys().any(|partition| *partition as usize >= partitions.len());
 
     let mut imports = Commits::new();
@@ -42,6 +43,11 @@ pub(super) fn plan(
                 continue;
             }
         };
+
+        let unread = offset.max(progress.source_start);
+        if unread < progress.start && progress.seen_ms.is_some() {
+            group.lost.get_or_insert((progress.partition, unread, progress.start - 1));
+        }
 
         let capped = offset.min(progress.end);
         let is_current = current.is_some_and(|current| {

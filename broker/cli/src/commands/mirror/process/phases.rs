@@ -26,7 +26,13 @@ pub(super) async fn read(
 
     let mut states = Vec::new();
     for mirror in mirrors {
-        let stored = described.remove(&*mirror.name).and_then(Result::ok).as_ref().and_then(state::parse);
+        let stored = match described.remove(&*mirror.name).transpose() {
+            Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                process.warn(&mirror.name, &Side::Target.failure(&mirror.name, error).message);
+                continue;
+            }
+            settings => settings.ok().flatten().as_ref().and_then(state::parse),
+        };
         // The time of its creation tells a mirror from its successor.
         match stored.filter(|(_, state)| {
             state::detail::<i64>(state, state::CREATED_MS).unwrap_or(0) == mirror.created_ms
@@ -35,6 +41,9 @@ pub(super) async fn read(
                 if state.phase != MirrorPhase::Copying {
                     mirror.is_copying.set(false);
                     mirror.stop.replace((state.phase == MirrorPhase::Stopped).then(|| state.reason.clone()));
+                }
+                if !state.is_read_only() {
+                    process.promoted.borrow_mut().insert(mirror.name.clone());
                 }
                 states.push((Rc::clone(mirror), state));
             }

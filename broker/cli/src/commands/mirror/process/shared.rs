@@ -1,7 +1,7 @@
 //! What the tasks of the process share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use millrace_client::net::NodeAddress;
 use millrace_client::{Admin, Client, TopicPartition};
 use millrace_protocol::Uuid;
 use millrace_protocol::mirror::MirrorWrite;
+use tokio::sync::Semaphore;
 
 use super::RunArgs;
 use super::monitoring::Metrics;
@@ -23,6 +24,7 @@ use crate::commands::units;
 /// How long a periodic task waits for one broker before it continues with the answers of the others.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const BACKLOG_FETCHES_MAX: usize = 16;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Process {
@@ -30,9 +32,14 @@ pub(super) struct Process {
     pub(super) source: Admin,
     pub(super) target: Admin,
     pub(super) source_cluster_id: String,
+    pub(super) has_started: Cell<bool>,
     pub(super) mirrors: RefCell<BTreeMap<String, Rc<Mirror>>>,
     /// The number of copiers, which share the memory for records.
     pub(super) copiers: Cell<usize>,
+    /// Limits the fetches of copiers that are behind, because each returns a whole batch, however large.
+    pub(super) backlog_fetches: Semaphore,
+    /// A topic that is deleted after its promotion must not come back as a mirror.
+    pub(super) promoted: RefCell<HashSet<Arc<str>>>,
     pub(super) metrics: Metrics,
     print_warning: Box<dyn Fn(&str)>,
     warned_at: RefCell<HashMap<String, Instant>>,
@@ -61,8 +68,11 @@ impl Process {
             source: own_admin(source)?,
             target: own_admin(target)?,
             source_cluster_id: source.client().cluster().cluster_id.clone().unwrap_or_default(),
+            has_started: Cell::new(false),
             mirrors: RefCell::default(),
             copiers: Cell::new(0),
+            backlog_fetches: Semaphore::new(BACKLOG_FETCHES_MAX),
+            promoted: RefCell::default(),
             metrics: Metrics::default(),
             print_warning: Box::new(screen.background_warnings()),
             warned_at: RefCell::default(),
@@ -107,6 +117,8 @@ pub(super) struct Mirror {
     /// The source's `delete.retention.ms`. Nothing is copied until it is known.
     pub(super) tombstone_ms: Cell<Option<i64>>,
     pub(super) is_compacted: Cell<bool>,
+    /// Whether a group of the source reads the mirror; `None` until the groups are known.
+    pub(super) has_moved_group: Cell<Option<bool>>,
     /// Why the source's settings cannot be followed.
     pub(super) settings_problem: RefCell<Option<String>>,
     /// When an end of the source last moved.

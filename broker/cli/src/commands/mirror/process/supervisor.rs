@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use millrace_client::{CommittedOffset, IsolationLevel, TopicPartition};
+use millrace_client::{CommittedOffset, IsolationLevel, OffsetSpec, TopicPartition};
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, sleep_until};
 
@@ -35,8 +35,8 @@ pub(super) struct Supervisor<'a> {
     target: &'a Session,
     journal: Journal,
     reports: BTreeMap<String, Report>,
-    /// The log starts that this process has set, by topic id and partition.
-    starts: HashMap<(Uuid, i32), i64>,
+    /// The lag in the last report of each mirror that is no longer copied.
+    final_lags: HashMap<Uuid, Option<i64>>,
     /// When each mirror last had no problem.
     healthy_ms: HashMap<Uuid, i64>,
     /// Why the last change of a topic has failed, until the next report has it.
@@ -53,15 +53,25 @@ impl<'a> Supervisor<'a> {
 
         let is_continued = process.mirrors().iter().any(|mirror| mirror.created_ms < started_ms);
         if let Some((_, failure)) = failures.first().filter(|_| !is_continued) {
+            for mirror in process.mirrors() {
+                process.warn(
+                    &mirror.name,
+                    &format!(
+                        "the mirror '{}' was created, and is filled when this command runs again",
+                        mirror.name
+                    ),
+                );
+            }
             return Err(failure.clone());
         }
+        process.has_started.set(true);
         warn_of_topics(process, failures);
         Ok(Self {
             process,
             target,
             journal,
             reports,
-            starts: HashMap::new(),
+            final_lags: HashMap::new(),
             healthy_ms: HashMap::new(),
             refusals: HashMap::new(),
         })
@@ -108,10 +118,19 @@ impl<'a> Supervisor<'a> {
             observe(mirror, self.reports.entry(mirror.name.to_string()).or_default(), started_ms);
         }
         let ids = copying().flat_map(Mirror::partitions).map(|partition| partition.id().clone());
-        let stable = requests::ends(&process.target, ids.collect(), IsolationLevel::ReadCommitted).await;
+        let ids = Vec::from_iter(ids);
+        let (starts, stable) = tokio::join!(
+            requests::offsets(
+                &process.target,
+                ids.clone(),
+                OffsetSpec::Earliest,
+                IsolationLevel::ReadUncommitted
+            ),
+            requests::ends(&process.target, ids, IsolationLevel::ReadCommitted)
+        );
 
         // The states are read after the source, so nothing that happens there after a promotion is followed.
-        self.exchange_states(&mirrors).await?;
+        let mirrors = self.exchange_states(&mirrors).await?;
         self.merge_other_reports().await?;
 
         let mut imports = Imports::new();
@@ -120,18 +139,21 @@ impl<'a> Supervisor<'a> {
             report.written_ms = units::now_ms();
             let refusal = self.refusals.remove(&*mirror.name);
             if mirror.is_copying.get() {
-                add_transactions(mirror, report, &stable);
+                add_target_offsets(mirror, report, &starts, &stable);
                 plan_imports(process, mirror, report, &groups, &mut imports);
+                let has_moved = report.groups.values().any(|group| group.has_moved() || group.has_run);
+                mirror.has_moved_group.set((has_moved || groups.problem.is_none()).then_some(has_moved));
                 report.problem = report.problem.take().or(refusal).or_else(|| groups.problem.clone());
             } else {
                 report.partitions = mirror.progress();
-                report.groups.clear();
-                report.problem = refusal;
+                report.problem = refusal.or_else(|| mirror.stop.borrow().clone());
             }
 
             let healthy_ms = self.healthy_ms.entry(mirror.target_id).or_insert(started_ms);
             match &report.problem {
-                Some(problem) if started_ms - *healthy_ms >= PATIENCE_MS => {
+                Some(problem)
+                    if mirror.stop.borrow().is_none() && started_ms - *healthy_ms >= PATIENCE_MS =>
+                {
                     process.warn(&mirror.name, &format!("{}: {problem}", mirror.name))
                 }
                 Some(_) => {}
@@ -140,15 +162,14 @@ impl<'a> Supervisor<'a> {
         }
 
         // After a crash, an import that the journal lacks would look like the commit of a moved group.
-        let reports =
-            mirrors.iter().filter_map(|mirror| Some((&*mirror.name, self.reports.get(&*mirror.name)?)));
-        self.journal.write(&Vec::from_iter(reports)).await?;
+        self.write_reports(&mirrors).await?;
         self.import(imports).await;
         self.follow_starts(&mirrors, &groups).await;
         Ok(())
     }
 
-    async fn exchange_states(&mut self, mirrors: &[Rc<Mirror>]) -> Result<(), Failure> {
+    /// Returns the mirrors whose states are known.
+    async fn exchange_states(&mut self, mirrors: &[Rc<Mirror>]) -> Result<Vec<Rc<Mirror>>, Failure> {
         let process = self.process;
         let states = phases::read(process, mirrors).await?;
         phases::count_late_records(process, &states).await;
@@ -159,6 +180,24 @@ impl<'a> Supervisor<'a> {
         });
         let refusals: Vec<_> = results.buffer_unordered(REQUESTS_AT_ONCE).collect().await;
         self.refusals.extend(refusals.into_iter().flatten());
+        Ok(states.into_iter().map(|(mirror, _)| mirror).collect())
+    }
+
+    async fn write_reports(&mut self, mirrors: &[Rc<Mirror>]) -> Result<(), Failure> {
+        let mut reports = Vec::new();
+        let mut final_lags = HashMap::new();
+        for mirror in mirrors {
+            let Some(report) = self.reports.get(&*mirror.name) else { continue };
+            if self.final_lags.get(&mirror.target_id) != Some(&report.lag()) {
+                reports.push((&*mirror.name, report));
+            }
+            if !mirror.is_copying.get() {
+                final_lags.insert(mirror.target_id, report.lag());
+            }
+        }
+
+        self.journal.write(&reports).await?;
+        self.final_lags = final_lags;
         Ok(())
     }
 
@@ -201,7 +240,7 @@ impl<'a> Supervisor<'a> {
 
     /// Deletes what the source has deleted, except the records that a moved group has not read.
     async fn follow_starts(&mut self, mirrors: &[Rc<Mirror>], groups: &Groups) {
-        let mut wanted = BTreeMap::new();
+        let mut starts = Vec::new();
         for mirror in mirrors.iter().filter(|mirror| mirror.is_copying.get()) {
             let Some(report) = self.reports.get(&*mirror.name) else { continue };
             if !report.groups.keys().all(|name| groups.known.contains_key(name)) {
@@ -215,26 +254,19 @@ impl<'a> Supervisor<'a> {
                 let commits =
                     moved.iter().filter_map(|commits| Some(commits.get(&progress.partition)?.offset));
                 let start = commits.fold(progress.source_start.min(progress.end), i64::min);
-                let key = (mirror.target_id, progress.partition);
-                if start > self.starts.get(&key).copied().unwrap_or(0) {
-                    wanted.insert(TopicPartition::new(mirror.name.clone(), progress.partition), (key, start));
+                if start > progress.start {
+                    starts.push((TopicPartition::new(mirror.name.clone(), progress.partition), start));
                 }
             }
         }
 
-        let starts = wanted.iter().map(|(partition, (_, start))| (partition.clone(), *start));
-        for (partition, result) in
-            self.process.target.delete_records(starts.collect()).await.unwrap_or_default()
-        {
-            match result {
-                Ok(_) => self.starts.extend(wanted.remove(&partition)),
-                Err(error) => {
-                    let problem = format!(
-                        "the source's start cannot be followed: {}",
-                        Side::Target.failure(&partition.topic, error).message
-                    );
-                    self.refusals.insert(partition.topic.to_string(), problem);
-                }
+        for (partition, result) in self.process.target.delete_records(starts).await.unwrap_or_default() {
+            if let Err(error) = result {
+                let problem = format!(
+                    "the source's start cannot be followed: {}",
+                    Side::Target.failure(&partition.topic, error).message
+                );
+                self.refusals.insert(partition.topic.to_string(), problem);
             }
         }
     }
@@ -270,13 +302,19 @@ fn observe(mirror: &Rc<Mirror>, report: &mut Report, started_ms: i64) {
 }
 
 /// The last stable offsets were read after the ends in the report, so a lower one proves an open transaction.
-fn add_transactions(mirror: &Mirror, report: &mut Report, stable: &BTreeMap<TopicPartition, i64>) {
+fn add_target_offsets(
+    mirror: &Mirror,
+    report: &mut Report,
+    starts: &BTreeMap<TopicPartition, i64>,
+    stable: &BTreeMap<TopicPartition, i64>,
+) {
     report.open_transactions.clear();
-    for progress in &report.partitions {
+    for progress in &mut report.partitions {
         let id = TopicPartition::new(mirror.name.clone(), progress.partition);
-        match stable.get(&id) {
-            Some(offset) => {
-                report.open_transactions.extend((*offset < progress.end).then_some((id.partition, *offset)))
+        match starts.get(&id).zip(stable.get(&id)) {
+            Some((start, stable)) => {
+                progress.start = *start;
+                report.open_transactions.extend((*stable < progress.end).then_some((id.partition, *stable)));
             }
             None => {
                 report.problem.get_or_insert_with(|| format!("the target does not tell the end of {id}"));

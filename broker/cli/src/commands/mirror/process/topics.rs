@@ -25,6 +25,11 @@ use crate::commands::topics::settings::COPIED_SETTINGS;
 use crate::commands::units;
 
 const TOPICS_AT_ONCE: usize = 16;
+/// What Kafka had before 3.6 in place of `message.timestamp.after.max.ms`.
+const OLD_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
+/// As the registry creates its topic, so that it never gives out an id twice after the promotion.
+const SCHEMAS_SETTINGS: [(&str, &str); 2] =
+    [("flush.messages", "1"), ("unclean.leader.election.enable", "false")];
 
 type Values = BTreeMap<String, String>;
 
@@ -61,12 +66,31 @@ pub(super) async fn reconcile(
         let topics = cluster.topics.values().filter(|topic| topic.error.is_ok() && args.selects(&topic.name));
         Vec::from_iter(topics.map(|topic| topic.name.to_string()))
     };
-    let mut keys = Vec::from_iter(COPIED_SETTINGS.into_iter().chain(["message.timestamp.type"]));
+    let mut keys =
+        Vec::from_iter(COPIED_SETTINGS.into_iter().chain(["message.timestamp.type", OLD_TIMESTAMP_LIMIT]));
     let mut originals =
         requests::settings(&process.source, &selected(&source), &keys).await.map_err(at_source)?;
     keys.extend(state::KEYS);
     let mut copies =
         requests::settings(&process.target, &selected(&target), &keys).await.map_err(at_target)?;
+
+    let is_ours = |settings: &Settings| settings.own.get(MIRROR_SOURCE) == Some(&args.name);
+    let ours = Vec::from_iter(
+        copies.iter().filter(|(_, copy)| copy.as_ref().is_ok_and(is_ours)).map(|(name, _)| name),
+    );
+    let mut failures = Vec::new();
+    for pattern in &args.topics {
+        if !originals.keys().chain(ours.iter().copied()).any(|topic| super::selects(pattern, topic)) {
+            let message = format!(
+                "'{pattern}' matches no topic of the source; if there is one, the source's login needs Read on '{pattern}'"
+            );
+            failures.push((pattern.clone(), Failure::new(message)));
+        }
+    }
+    // A mistyped first command leaves nothing behind.
+    if ours.is_empty() && !failures.is_empty() && !process.has_started.get() {
+        return Ok(failures);
+    }
 
     let survey = &Survey { process, session, saved, source: &source, target: &target };
     let names = BTreeSet::from_iter(originals.keys().chain(copies.keys()).cloned());
@@ -80,21 +104,9 @@ pub(super) async fn reconcile(
         }
     });
     let results: Vec<_> = results.buffered(TOPICS_AT_ONCE).collect().await;
-    let mut failures = Vec::from_iter(results.into_iter().flatten());
+    failures.extend(results.into_iter().flatten());
 
-    let mirrors = process.mirrors();
-    let known = Vec::from_iter(
-        selected(&source).into_iter().chain(mirrors.iter().map(|mirror| mirror.name.to_string())),
-    );
-    for pattern in
-        args.topics.iter().filter(|pattern| !known.iter().any(|topic| super::selects(pattern, topic)))
-    {
-        let message = format!(
-            "'{pattern}' matches no topic of the source; to see a topic, the source's login needs Read on it"
-        );
-        failures.push((pattern.clone(), Failure::new(message)));
-    }
-    if !mirrors.is_empty() && target.topic(journal::TOPIC).is_none() {
+    if !process.mirrors().is_empty() && target.topic(journal::TOPIC).is_none() {
         create(session, journal::new_topic(args.replication_factor)).await?;
     }
     Ok(failures)
@@ -110,10 +122,10 @@ impl Survey<'_> {
         let copy = copy.unwrap_or_default();
         let Some(((owner, state), topic)) = state::parse(&copy).zip(self.target.topic(name)) else {
             // A state without a name remains when the user ends the watch for late records.
+            let was_promoted =
+                copy.own.contains_key(MIRROR_STATE) || self.process.promoted.borrow().contains(name);
             return match original.zip(self.source.topic(name)) {
-                Some((original, source)) if !copy.own.contains_key(MIRROR_STATE) => {
-                    self.begin(source, original, &copy).await
-                }
+                Some((original, source)) if !was_promoted => self.begin(source, original, &copy).await,
                 _ => Ok(()),
             };
         };
@@ -225,6 +237,9 @@ impl Survey<'_> {
         state.details.insert(CREATED_MS.to_owned(), json!(units::now_ms()));
         state.details.insert(IGNORE_SCHEMAS.to_owned(), json!(args.ignore_schemas));
         values.insert(MIRROR_SOURCE.to_owned(), args.name.clone());
+        if name == millrace_schemas::TOPIC {
+            values.extend(SCHEMAS_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
 
         let topic = if let Some(topic) = existing {
             // A record that arrives just before this differs from the source's, and stops the mirror.
@@ -254,6 +269,13 @@ impl Survey<'_> {
             "has had records"
         } else if topic.partitions.len() > source.partitions.len() {
             "has more partitions than at the source"
+        } else if !self.process.args.topics.iter().any(|name| **name == *topic.name) {
+            // Whoever has created the topic could read the source's records in it.
+            return Err(Failure::new(format!(
+                "'{}' exists on the target, and only a pattern selects it",
+                topic.name
+            ))
+            .hint("name it to fill it"));
         } else {
             return Ok(());
         };
@@ -306,6 +328,9 @@ async fn create(session: &Session, new: NewTopic) -> Result<Option<TopicView>, F
 /// The source's effective values, except where the target's topic has another value than the one that was `copied` last.
 fn values_to_copy(original: &Settings, copy: &Settings, copied: &Values) -> Values {
     let mut values = original.effective.clone();
+    if let Some(limit) = values.remove(OLD_TIMESTAMP_LIMIT) {
+        values.entry("message.timestamp.after.max.ms".to_owned()).or_insert(limit);
+    }
     values.retain(|key, _| copy.own.get(key).is_none_or(|own| copied.get(key) == Some(own)));
     values
 }
