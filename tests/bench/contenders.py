@@ -157,6 +157,7 @@ class Contenders(contextlib.ExitStack):
             self.store()
         result: dict = {"is_steady": True, "first_warm_up": self.first_warm_up}
         for contender, cluster in self.clusters.items():
+            processes.reset_highest_resident(cluster.pids)
             if case.job.topic == "wide":
                 cluster.create("wide", case.partitions)
                 cluster.wait_for_logs("wide", case.partitions)

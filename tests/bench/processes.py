@@ -43,6 +43,11 @@ def field(path: str, name: str) -> int:
     return next(int(line.split()[1]) for line in Path(path).read_text().splitlines() if line.startswith(f"{name}:"))
 
 
+def reset_highest_resident(pids: Iterable[int]) -> None:
+    for pid in pids:
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
 def disk_read_bytes(pids: Iterable[int]) -> int:
     return sum(field(f"/proc/{pid}/io", "read_bytes") for pid in pids)
 

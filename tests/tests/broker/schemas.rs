@@ -359,6 +359,12 @@ fn a_topic_can_require_the_ids_of_its_subject_and_matching_records() {
         assert_eq!(produce(&broker, compression, &[good, truncated]), accepted);
         assert_eq!(produce(&broker, compression, &[good, foreign, good, b"text"]), refused(&[1, 3]));
     }
+    // The broker keeps the first batch's records from several pieces, and decompresses the second batch again.
+    for bytes in [200 << 10, 2 << 20] {
+        let mut long = good.to_vec();
+        long.resize(bytes, 0);
+        assert_eq!(produce(&broker, Compression::Lz4, &[&long, foreign]), refused(&[1]));
+    }
     run(&broker, "config set topic orders value.schema.validation=record").unwrap();
     broker.process.kill();
     broker.restart();

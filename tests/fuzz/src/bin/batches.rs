@@ -2,8 +2,11 @@
 #![no_main]
 
 use bytes::Bytes;
-use millrace_fuzz::{NOW_MS, RECORDS_BYTES_MAX, correct_checksums, write_seeds};
+use millrace_fuzz::{NOW_MS, correct_checksums, write_seeds};
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Batches, Compression, Header, legacy};
+
+/// Enough for several of the pieces in which a scan decompresses.
+const RECORDS_BYTES_MAX: usize = 4 * millrace_fuzz::RECORDS_BYTES_MAX;
 
 libfuzzer_sys::fuzz_target!(init: write_seeds(seeds()), |input: &[u8]| read(input));
 
@@ -13,11 +16,14 @@ fn read(input: &[u8]) {
     let input = Bytes::from(input);
     for batch in Batches::new(input.clone()).flatten() {
         let _ = batch.validate();
-        // What a leader accepts can be read.
-        if batch.scan(&mut { RECORDS_BYTES_MAX }, RECORDS_BYTES_MAX, None, drop).is_ok()
+        // What a leader accepts can be read, and has the bytes whose schemas the leader has checked.
+        let mut copy = Vec::new();
+        if batch.scan(&mut { RECORDS_BYTES_MAX }, RECORDS_BYTES_MAX, Some(&mut copy), drop).is_ok()
             && batch.header.record_count > 0
         {
-            assert!(batch.body(RECORDS_BYTES_MAX).unwrap().renumbered().all(|record| record.is_ok()));
+            let body = batch.body(RECORDS_BYTES_MAX).unwrap();
+            assert!(batch.header.attributes.compression() == Ok(Compression::None) || body.data == copy);
+            assert!(body.renumbered().all(|record| record.is_ok()));
         }
         let Ok(body) = batch.body(RECORDS_BYTES_MAX) else { continue };
         assert!(body.data.len() <= RECORDS_BYTES_MAX.max(batch.bytes.len()));
@@ -48,6 +54,12 @@ fn seeds() -> Vec<Vec<u8>> {
         let batch = builder.build().unwrap();
         seeds.extend(message_sets(&batch).map(Vec::from));
         seeds.push(batch.to_vec());
+
+        if compression != Compression::None {
+            let mut builder = BatchBuilder::new(BatchOptions { compression, ..Default::default() });
+            builder.append(NOW_MS, None, Some(&b"repeats".repeat(20_000)), &[]);
+            seeds.push(builder.build().unwrap().to_vec());
+        }
     }
     seeds
 }
