@@ -49,6 +49,7 @@ impl Service {
         let groups = self.groups.judged_groups(&self.metadata.load());
         let mut verdicts = Vec::new();
         Pass::new(self, REQUEST_FETCHES_MAX).run(&groups, |verdict| verdicts.push(verdict)).await;
+        verdicts.sort_unstable_by(|one, other| one.group_id.cmp(&other.group_id));
         verdicts
     }
 

@@ -36,6 +36,9 @@ pub(crate) enum Sampled {
 
 impl Histories {
     pub(super) fn add_departures(&mut self, group: &str, members: Vec<MemberSample>) {
+        if members.is_empty() {
+            return;
+        }
         let departed = &mut self.0.entry(group.into()).or_default().departed;
         departed.extend(members.into_iter().take(DEPARTED_MAX - departed.len()));
     }
@@ -76,15 +79,22 @@ impl Watched {
 impl Groups {
     /// The groups to judge. Those that only list topics may belong to other brokers. A crashing group without commits can
     /// expire between two restarts, and then has only its history.
+    ///
+    /// The groups of a shard follow each other, so that its maps stay in the processor's cache.
     pub(crate) fn judged_groups(&self, image: &ClusterImage) -> Vec<Arc<str>> {
-        let mut ids: Vec<Arc<str>> = listing_groups(image).map(Arc::from).collect();
         let shards = self.runtime.read_all(|shard| {
-            ids.extend(shard.groups.group_ids().chain(shard.histories.borrow().0.keys()).cloned());
-            ids.extend(shard.groups.crashing_groups().cloned());
+            let histories = shard.histories.borrow();
+            let known =
+                shard.groups.group_ids().chain(histories.0.keys()).chain(shard.groups.crashing_groups());
+            BTreeSet::from_iter(known.cloned())
         });
-        shards.for_each(drop);
-        ids.sort();
-        ids.dedup();
+        let mut ids = Vec::from_iter(shards.flatten().flatten());
+
+        let mut listing = BTreeSet::from_iter(listing_groups(image));
+        for id in &ids {
+            listing.remove(&**id);
+        }
+        ids.extend(listing.into_iter().map(Arc::from));
         ids
     }
 
