@@ -15,6 +15,7 @@ use millrace_protocol::Uuid;
 use millrace_protocol::groups::{GroupVerdict, PartitionSample, Sample, TopicSample};
 use millrace_runtime::blocking;
 use millrace_runtime::clock::{next_tick, steady_ms};
+use rustc_hash::FxHashMap;
 use tokio::time::{Instant, timeout};
 
 use super::queues::CONCURRENT_GROUPS_MAX;
@@ -103,7 +104,7 @@ struct Pass<'a> {
     service: &'a Service,
     image: Arc<ClusterImage>,
     fetches_max: usize,
-    logs: HashMap<PartitionId, Option<Log>>,
+    logs: FxHashMap<PartitionId, Option<Log>>,
     /// The leaders that have not answered. Later steps do not wait for them again.
     silent: BTreeSet<i32>,
 }
@@ -114,7 +115,7 @@ impl<'a> Pass<'a> {
             service,
             image: service.metadata.load(),
             fetches_max,
-            logs: HashMap::new(),
+            logs: FxHashMap::default(),
             silent: BTreeSet::new(),
         }
     }
