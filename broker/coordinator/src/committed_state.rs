@@ -163,13 +163,12 @@ impl CommittedState {
     }
 
     fn put_offset(&mut self, key: &OffsetCommitKey, value: &OffsetCommitValue) {
-        let offsets = &mut self.group_mut(&key.group).offsets;
-        if !offsets.contains_key(key.topic.as_str()) {
-            offsets.insert(key.topic.as_str().into(), BTreeMap::new());
-        }
-        if let Some(partitions) = offsets.get_mut(key.topic.as_str()) {
-            partitions.insert(key.partition, value.clone());
-        }
+        let group = self.groups.get_mut(key.group.as_str());
+        let partitions = match group.and_then(|group| group.offsets.get_mut(key.topic.as_str())) {
+            Some(partitions) => partitions,
+            None => self.group_mut(&key.group).offsets.entry(key.topic.as_str().into()).or_default(),
+        };
+        partitions.insert(key.partition, value.clone());
     }
 
     fn remove_offset(&mut self, key: &OffsetCommitKey) {
