@@ -8,8 +8,10 @@ import argparse
 import contextlib
 import functools
 import re
+import shutil
 import statistics
 import struct
+import tempfile
 import time
 from collections import Counter
 from pathlib import Path
@@ -47,6 +49,8 @@ class Application:
     """The producer and the consumers of one broker."""
 
     def __init__(self, stack: contextlib.ExitStack, program: Path) -> None:
+        # How much of a program is resident depends on how it came into the page cache, by up to 20 MiB.
+        program = Path(shutil.copy(program, stack.enter_context(tempfile.TemporaryDirectory())))
         self.port = compare.free_port()
         settings = {"http.listen": f"127.0.0.1:{self.port}", "log.retention.ms": -1}
         self.broker = stack.enter_context(compare.running(lambda directory: compare.start_millrace(directory, settings, program)))
