@@ -16,6 +16,7 @@ from harness.paths import MILLRACE, require
 from harness.ports import free_port
 from harness.process import run_python
 from harness.waiting import until
+from records.support import Commands
 
 from .support import Api
 
@@ -132,6 +133,44 @@ def test_a_running_command_leaves_the_name_free_for_the_restore(node: Node, opti
         finally:
             node.write(["second"])
     assert reader.result().split() == ["first", "second"]
+
+
+@pytest.mark.long
+def test_a_command_resumes_if_its_topic_is_deleted_during_its_first_join(node: Node) -> None:
+    node.broker.overrides["group.initial.rebalance.delay.ms"] = 3000
+    node.broker.restart()
+    node.write(["first"])
+    states = lambda: [row["state"] for row in json.loads(node.command("groups list -o json"))]
+    reader = Commands(node.broker).start("consume jobs --group readers --from-beginning --count 1")
+    try:
+        until("the member joins", lambda: states() == ["PreparingRebalance"])
+        node.delete()
+        until("the member has joined without partitions", lambda: states() == ["Stable"])
+        node.command("backup restore jobs")
+        assert reader.wait(20) == 0
+        assert "first" in reader.log_tail()
+    finally:
+        reader.kill()
+
+
+@pytest.mark.long
+def test_the_broker_warns_when_it_drops_positions_before_they_expire(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.broker.overrides["offsets.topic.num.partitions"] = 1
+    warnings = lambda: [line for line in node.broker.log.read_text().splitlines() if "too large to keep" in line]
+
+    def commit_and_delete(groups: int) -> Any:
+        node.command("topics create jobs --partitions 1000")
+        for group in range(groups):
+            node.command(f"groups reset Büro-{group} --topic jobs --to earliest --yes")
+        return node.delete()
+
+    with contextlib.closing(node.broker.start()):
+        oldest = commit_and_delete(49)
+        node.command("groups list")
+        assert warnings() == []
+        commit_and_delete(2)
+        assert f'group "Büro-0" in topic {oldest}' in until("the broker warns", warnings)[0]
 
 
 @pytest.mark.long

@@ -6,7 +6,9 @@ from collections.abc import Callable
 import pytest
 
 from harness.broker import Broker
+from harness.ports import free_port
 from harness.waiting import until
+from http_api.support import DEAD_LETTERS, Api
 
 from .support import Commands, allow, secure
 
@@ -30,6 +32,21 @@ def test_a_queue_keeps_its_jobs_whatever_the_defaults_of_the_broker(single: Comm
     until("only the finished job has expired", lambda: hasty.out("consume mails --to latest") == "second\n", 60)
     assert hasty.out("consume failed-mails --to latest") == "first\n"
     assert hasty.out("consume mails --queue mails --count 1") == "second\n"
+
+
+def test_the_http_api_creates_the_same_topics(single: Commands, new_broker: Callable[..., Broker]) -> None:
+    api = Api([free_port()])
+    shop = Commands(new_broker("same-queues", **{"http.api.listen": f"127.0.0.1:{api.ports[0]}"}).start())
+    settings = lambda topic: sorted(line.split()[0] for line in shop.out(f"kafka-configs --describe --topic {topic}").splitlines()[1:])
+    shop.run("queues create mails")
+    api.ok("/queues/jobs", {"topic": "jobs", "config": DEAD_LETTERS}, method="PUT")
+    assert "retention.bytes=-1" in settings("jobs")
+    assert settings("jobs") == [setting.replace("mails", "jobs") for setting in settings("mails")]
+    assert settings("dlq.jobs") == settings("dlq.mails")
+
+    shop.run("topics create videos --config max.message.bytes=5000000")
+    api.ok("/queues/videos", {"topic": "videos", "config": {"errors.deadletterqueue.topic.name": "dlq.videos"}}, method="PUT")
+    assert "max.message.bytes=5000000" in settings("dlq.videos")
 
 
 def test_an_existing_topic_changes_after_a_confirmation_and_a_repetition_changes_nothing(single: Commands) -> None:
