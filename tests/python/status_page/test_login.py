@@ -1,16 +1,24 @@
 """The status page in a browser, on a broker with users and ACLs."""
 
+import socket
+import struct
 import subprocess
+from collections.abc import Callable
 
 import pytest
 
+from harness.broker import Broker
 from harness.browser import chromium
 from harness.paths import MILLRACE
 from harness.ports import free_port
+from records.support import secure
 
 pytestmark = pytest.mark.xdist_group("status-page")
 
 PASSWORD = "пароль:1"
+DESCRIBE_CLUSTER = 60
+PROBLEMS_FOR_BROKERS = 102
+CLUSTER_AUTHORIZATION_FAILED = 31
 
 
 def test_a_user_logs_in_sees_its_topics_and_logs_out(broker_kind, new_broker):
@@ -52,3 +60,26 @@ def test_a_user_logs_in_sees_its_topics_and_logs_out(broker_kind, new_broker):
         page.get_by_role("button", name="Log in").wait_for()
         assert "orders" not in page.content()
         assert errors == []
+
+
+def ask_for_problems(port: int) -> tuple[int, bool]:
+    """Asks as the page of another broker does. Returns the error code, and whether the response has the text with the problems."""
+    request = struct.pack(">hhihx?bx", DESCRIBE_CLUSTER, 1, 0, -1, False, PROBLEMS_FOR_BROKERS)
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as connection:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        code, has_text = struct.unpack(">13xh?", connection.makefile("rb").read(16))
+    return code, has_text
+
+
+def test_only_brokers_get_the_problems_that_name_all_topics(broker_kind: str, new_broker: Callable[..., Broker]) -> None:
+    if broker_kind != "millrace":
+        pytest.skip("Apache Kafka has no status page")
+    broker = new_broker("problems-for-brokers")
+    _, admin = secure(broker)
+    broker.overrides["super.users"] = "User:shop"
+    broker.restart()
+
+    for operation in ["Describe", "Alter", "ClusterAction"]:
+        assert ask_for_problems(broker.port) == (CLUSTER_AUTHORIZATION_FAILED, False)
+        admin.run(f"kafka-acls --add --allow-principal User:ANONYMOUS --cluster --operation {operation}")
+    assert ask_for_problems(broker.port) == (0, True)

@@ -157,15 +157,25 @@ def test_a_download_can_be_produced_again(page: Page, shop: Commands) -> None:
 def test_a_row_says_what_it_lacks_of_a_large_record(page: Page, shop: Commands) -> None:
     headers = [{"key": "retry", "value": str(number)} for number in range(300)]
     value = json.dumps({"text": "x" * 9000, "status": "paid"})
-    produce(shop, "large", [{"key": "k" * 10_240, "value": value}, {"key": "small", "value": "{}", "headers": headers}])
+    produce(shop, "large", [{"key": "k" * 10_240, "value": value, "headers": [{"key": "trace", "value": value}]}, {"key": "small", "value": "{}", "headers": headers}])
     page.goto("/#topic=large&column=status")
     wait_for_texts(page, "td.chosen", ["–", "see record"])
 
     for button in page.locator(".unfold").all():
         button.click()
-    page.get_by_text("key: first 8 KiB of 10.0 KiB").wait_for()
+    page.get_by_text("key: first 8 KiB of 10.0 KiB · a long header is cut off").wait_for()
     page.get_by_text("first 20 of 300 headers").get_by_role("link", name="Show all").click()
     wait_for_texts(page, ".whole dd", ["small", *map(str, range(300))])
+
+
+def test_a_record_keeps_its_spaces_and_the_order_of_its_fields(page: Page, shop: Commands) -> None:
+    produce(shop, "hebrew", [{"key": " two  spaces", "value": {"עיר": "חיפה", "גיל": 31}}])
+    page.goto("/#topic=hebrew")
+    page.locator(".unfold").click()
+    assert page.inner_text(".parts dd") == " two  spaces"
+    edges = page.locator("td.value code span").evaluate_all("spans => spans.map((span) => span.getBoundingClientRect().left)")
+    assert len(edges) == 4
+    assert edges == sorted(edges)
 
 
 def test_a_range_of_time_has_the_records_that_are_out_of_order(page: Page, shop: Commands) -> None:
