@@ -180,7 +180,7 @@ def test_gaps_are_copied_unless_tombstones_may_have_expired(source: Commands, ta
         until("the source is compacted", is_compacted, 30, 0.3)
 
     create(source, "gaps", 20, options="--config cleanup.policy=compact --config segment.ms=100 --config min.cleanable.dirty.ratio=0 --config delete.retention.ms=100")
-    compact_beyond(25)
+    compact_beyond(20)
     mirror = start_mirror(source, target, "gaps gaps")
     wait_for_copy(source, target, "gaps", mirror)
     [copied], [original], [end] = read(target, "gaps"), read(source, "gaps"), offsets(source, "gaps")

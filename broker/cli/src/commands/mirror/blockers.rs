@@ -143,7 +143,7 @@ fn of_records(topic: &str, report: &Report, quiet_ms: i64) -> Vec<Blocker> {
         add(
             Kind::Writes,
             format!(
-                "the source has not been seen without new records for {}; its producers must be stopped",
+                "the source must get no new records for {}; stop its producers",
                 units::duration(quiet_ms)
             ),
         );
@@ -208,7 +208,7 @@ fn of_group(
     if !is_idle {
         return Some((
             Kind::Group,
-            format!("has not been seen idle at the source for {}", units::duration(terms.quiet_ms)),
+            format!("must stay idle at the source for {}", units::duration(terms.quiet_ms)),
         ));
     }
     if differs && choice.is_lt() {
