@@ -86,6 +86,12 @@ def test_it_shows_the_whole_cluster_and_nothing_green_that_is_unknown(cluster):
         assert page.locator(".good").all_inner_texts() == ["running"], "only this broker is green"
         assert not re.search(r"not affected|undefined|null|NaN", page.inner_text("main"))
         check_layout(page)
+
+        address = f"http://localhost:{cluster.http_port}/"
+        lost = next(group for group in GROUPS if page.request.get(f"{address}api/group?name={group}").status == 503)
+        page.goto(f"{address}#group={lost}")
+        page.get_by_role("heading", name=lost, exact=True).wait_for()
+        page.get_by_text("its coordinator is down").wait_for()
         assert errors == []
 
 

@@ -178,6 +178,14 @@ def test_a_record_keeps_its_spaces_and_the_order_of_its_fields(page: Page, shop:
     assert edges == sorted(edges)
 
 
+def test_the_command_for_a_search_decodes_what_the_page_decodes(page: Page, shop: Commands) -> None:
+    shop.register("cities-value", avro_record(city="string"))
+    shop.run("produce cities --schema cities-value", '{"city": "Zürich"}')
+    page.goto("/#topic=cities")
+    page.get_by_text("Zürich").wait_for()
+    assert "city" in run_copied(page, "The same")
+
+
 def test_a_range_of_time_has_the_records_that_are_out_of_order(page: Page, shop: Commands) -> None:
     shop.run("topics create times --partitions 2 --config retention.ms=-1")
     produce(shop, "times", ({"key": str(second), "partition": second % 2, "timestamp_ms": second * 1000} for second in [*range(5), *range(6, 500), 5]))

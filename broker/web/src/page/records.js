@@ -182,7 +182,7 @@ export function recordTable(records, { paths, hasTopics, open, toggle, touch }) 
       hasTopics && h("td", { class: "field" }, link("topic", record.topic)),
       h("td", { "data-label": "Partition" }, record.partition),
       h("td", { "data-label": "Offset" }, recordLink(record, `${record.offset}`)),
-      hasKeys && h("td", { class: "field key", "data-label": "Key" }, !record.marker && preview(record.key, record.key_hex)),
+      hasKeys && h("td", { class: "field key", "data-label": !record.marker && "Key" }, !record.marker && preview(record.key, record.key_hex)),
       paths.map((path) => h("td", { class: "field chosen", "data-label": path }, fields(record).get(path)?.slice(0, PREVIEW_MAX) ?? missing())),
       h("td", { class: "value", onclick: () => getSelection()?.toString() || toggle(record) }, labels(record), !record.marker && preview(record.value, record.value_hex)),
     ];

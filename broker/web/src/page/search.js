@@ -102,11 +102,12 @@ function columnMenu(records, chosen) {
   return menu("Columns", choices.length > 0 ? h("div", { class: "choices" }, choices) : "These records have no JSON fields.");
 }
 
-/** @type {(query: import("./types.js").Query, status: Status) => string} */
-function searchCommand(query, status) {
+/** @type {(scan: Results["scan"], status: Status) => string} */
+function searchCommand({ query, records }, status) {
+  const readable = records.some((record) => record.decoded);
   const { topics, partition, contains, field, key, header } = query;
   const [from, to] = ["from", "to"].map((end) => (`${end}_ms` in query ? new Date(Number(query[`${end}_ms`])).toISOString() : query[`${end}_offset`]));
-  return command(status, "consume", [`${topics}`], { partition, contains, field, key, header, from: from ?? "", to: to ?? "latest", output: "json" });
+  return command(status, "consume", [`${topics}`], { partition, contains, field, key, header, from: from ?? "", to: to ?? "latest", readable, output: "json" });
 }
 
 /** @type {(results: Results, address: URLSearchParams, columns: Element) => Element} */
@@ -179,7 +180,7 @@ function resultSection(results, address, status) {
     records.length > 0 && recordTable(records, { paths, hasTopics: address.has("search"), open, toggle, touch: () => (results.touchedMs = Date.now()) }),
     records.length === 0 && scan.isDone && notes.length === 0 && empty(isFiltered(address) ? "No record matches." : "There are no records."),
     scan.records.length > PAGE_ROWS && h("div", { class: "pages", "data-key": "pages" }, pages),
-    results.doubts !== undefined && commandLine("The same in a terminal", searchCommand(scan.query, status)),
+    results.doubts !== undefined && commandLine("The same in a terminal", searchCommand(scan, status)),
   );
 }
 

@@ -120,7 +120,7 @@ function numbers({ summary, partitions, all_settings: settings }, status) {
   /** @param {string} name */
   const setting = (name) => settings?.find((row) => row.name === name)?.value ?? "";
   const [policy, age, size] = ["cleanup.policy", "retention.ms", "retention.bytes"].map(setting);
-  const limits = [size !== "-1" && `at most ${bytes(Number(size))} per partition`, policy.includes("compact") && "compacted"];
+  const limits = [size !== "-1" && `at most ${bytes(Number(size))} per partition`, policy.includes("compact") && "compacted", setting("retention.queue") !== "" && "longer for unfinished jobs"];
   const kept = policy.includes("delete") ? tile("Retention", withUnit("retention.ms", age) ?? `${age} ms`, ...limits) : tile("Retention", policy ? "compacted" : "no limit");
   return h(
     "dl",

@@ -304,7 +304,9 @@ fn log_of(reader: &Reader<'_>, view: &View, topic: &str, index: i32) -> Result<(
         let bytes_max = replica.log().config().message.decompressed_max_bytes as usize;
         return Ok((replica.log_start_offset()..replica.high_watermark(), bytes_max));
     }
-    let log = view.log(topic, index).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+    let log = view.log(topic, index).ok_or_else(|| {
+        Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, "It has no leader, or its leader has not answered.")
+    })?;
     Ok((log.start..log.end, DECOMPRESSED_BYTES_MAX))
 }
 
