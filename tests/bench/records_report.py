@@ -57,6 +57,8 @@ def targets_table(results: Results) -> str:
         ours, target = values(result, MILLRACE, "cpu_us"), CASES[name].target
         to_kafka, to_bare = (statistics.median(ratios(ours, values(result, other, "cpu_us"))) for other in [KAFKA, BARE])
         verdict = "met" if to_kafka <= target or to_bare <= BARE_TARGET else "missed"
+        if verdict == "met" and to_bare > BARE_TARGET and not is_steady(result):
+            verdict = "unknown: Kafka was not steady"
         rows.append([f"`{name}`", f"{to_kafka:.2f}", f"{target:.2f}", f"{to_bare:.2f}", verdict, f"{result['resident_mib'][MILLRACE]:.0f}"])
     return table(rows)
 
