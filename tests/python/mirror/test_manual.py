@@ -1,0 +1,85 @@
+"""The commands that the manual prints for mirrors, and manifests that are applied to a mirror without Kubernetes."""
+
+import json
+import re
+import subprocess
+from collections.abc import Callable
+
+import pytest
+
+from harness.broker import Broker
+from harness.paths import MILLRACE, REPOSITORY
+from harness.waiting import until
+from records.support import Commands
+
+from .support import StartMirror, attempt, offsets, read, status, wait_for_copy
+
+pytestmark = pytest.mark.long
+
+PAGES = "".join((REPOSITORY / "broker" / "docs" / page).read_text() for page in ["kafka.md", "reference/mirrors.md"])
+
+
+def printed(start: str) -> str:
+    """The arguments of the first command that begins like this."""
+    return re.findall(rf"millrace ({start} [^`\n]+)", PAGES)[0]
+
+
+def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Broker], request: pytest.FixtureRequest) -> None:
+    old, new = (Commands(new_broker(name).start()) for name in ["manual-old", "manual-new"])
+    new.environment["XDG_CONFIG_HOME"] = str(new.directory / "config")
+    old.run("produce orders", "old\n" * 18_399)
+    consumer = old.start("consume orders --group billing --from-beginning")
+    request.addfinalizer(consumer.kill)
+    mirror = new.start(printed("mirror run").replace("kafka:9092", old.broker.bootstrap))
+    request.addfinalizer(mirror.kill)
+
+    [shown] = re.findall(r"\$ millrace mirror status\n(.*?)\.\.\.", PAGES, re.DOTALL)
+    until(lambda: attempt(new, "mirror status").stdout, lambda: attempt(new, "mirror status").stdout.startswith(shown), 30, 0.5)
+    until("the group has read all", lambda: consumer.log.read_text().count("old\n") == 18_399)
+    consumer.terminate()
+    old.run("produce orders", "unread\n")
+    until("the group is ready", lambda: status(new, "orders")["groups"][0]["state"] == "ready", 30, 0.5)
+    assert new.out("consume orders --group billing --count 1") == "unread\n"
+
+    new.run(printed("mirror promote"))
+    new.run("produce orders", "new\n")
+    assert status(new, "orders")["final_offsets"] == [18_400]
+
+    mirror.terminate()
+    subprocess.run(old.argv("profiles create old"), env=new.environment, check=True)
+    new.run(printed("topics copy"))
+    assert read(old, "orders") == read(new, "orders")
+
+    new.run(printed("config unset"))
+    subprocess.run([MILLRACE, *printed("kafka-features").replace("localhost:9092", new.broker.bootstrap).split()], check=True)
+    new.run("config unset topic orders mirror.state")
+
+
+def test_manifests_leave_a_mirror_and_its_queue_alone(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    def apply(kind: str, **spec: object) -> tuple[int, str]:
+        resource = {"apiVersion": "millrace.dev/v1alpha1", "kind": kind, "metadata": {"name": "applied"}, "spec": {"clusterRef": {"name": "main"}, **spec}}
+        manifest.write_text(json.dumps(resource))
+        done = attempt(target, f"apply -f {manifest} --yes")
+        return done.returncode, done.stdout + done.stderr
+
+    manifest = target.directory / "applied.yaml"
+    source.run("produce applied", "job\n")
+    wait_for_copy(source, target, "applied", start_mirror(source, target, "old applied"))
+
+    code, output = apply("Topic", config={"segment.ms": 60_000})
+    assert code == 0 and "read-only mirror" in output, output
+    assert "MirrorCannotGrow" in apply("Topic", partitions=2)[1]
+    for key in ["mirror.source", "mirror.state"]:
+        code, output = apply("Topic", config={key: ""})
+        assert code != 0 and "only millrace mirror sets" in output, output
+        checked = subprocess.run([f"{MILLRACE}-operator", "check", "-f", manifest], capture_output=True, text=True, check=False)
+        assert checked.returncode != 0 and "only millrace mirror sets" in checked.stdout + checked.stderr
+    assert (status(target, "applied")["state"], offsets(target, "applied")) == ("mirroring", [1])
+
+    code, output = apply("ConsumerGroup", type="Share", topics=["applied"])
+    assert code == 0 and "NotMoved" in output and "start offsets" not in output, output
+    target.run("mirror promote applied --force --yes")
+    assert "start offsets" in apply("ConsumerGroup", type="Share", topics=["applied"])[1]
+
+    target.run("topics save applied applied.jsonl")
+    assert "mirror." not in (target.directory / "applied.jsonl").read_text()
