@@ -12,9 +12,11 @@ use crate::kafka::groups::GroupObservation;
 pub(super) const NOT_MOVED: &str = "NotMoved";
 
 /// Whether the group may still run at the source. Members that the operator started would process its records a second time.
+/// After a stop, the group has to move again, because a mirror that begins again loses its positions.
 pub(super) fn awaits_move(before: &ConsumerGroupStatus, seen: &GroupObservation) -> bool {
     let reads_mirror = !seen.mirrors.is_empty() || has_lost_mirror(before, seen);
-    reads_mirror && seen.members == 0 && !has(&before.conditions, MOVED, ConditionStatus::True)
+    let has_moved = seen.members > 0 || has(&before.conditions, MOVED, ConditionStatus::True);
+    seen.reads_stopped || reads_mirror && !has_moved
 }
 
 /// Whether the mirror of a waiting group is gone without a promotion. That happens when a stopped mirror begins again.
@@ -25,6 +27,11 @@ pub(super) fn has_lost_mirror(before: &ConsumerGroupStatus, seen: &GroupObservat
 
 /// The condition Moved, while the group reads a mirror.
 pub(super) fn moved(before: &ConsumerGroupStatus, seen: &GroupObservation) -> Option<Condition> {
+    if seen.reads_stopped {
+        let message =
+            "a mirror of the group has stopped, so the group is not scaled; see millrace mirror status";
+        return Some(is_false(MOVED, "MirrorStopped", message));
+    }
     if awaits_move(before, seen) {
         let steps = match seen.share {
             Some(_) => "let it finish its jobs there, and promote its mirrors",
@@ -69,5 +76,9 @@ mod tests {
 
         let scaled_to_zero = after(&after(&waiting, &joined), &empty);
         assert!(!awaits_move(&scaled_to_zero, &empty));
+
+        let stopped = after(&scaled_to_zero, &GroupObservation { reads_stopped: true, ..joined });
+        assert!(awaits_move(&after(&stopped, &ordinary), &empty), "its positions were deleted");
+        assert!(!awaits_move(&stopped, &promoted));
     }
 }

@@ -112,6 +112,8 @@ impl EntityResource for Topic {
             reconciler.recall_creator(monitor.admin(), current).await?;
             reconciler.status.origin = origin_of_existing(&reconciler.status, &current.id);
             mirror::adopt(&mut reconciler.status, current, &reconciler.key.namespace);
+        } else if topic.restore_from.is_none() {
+            mirror::check_creation(&reconciler.status)?;
         }
         reconciler.check_scope(current.is_none() || reconciler.object.has_created(&reconciler.status))?;
         let origin = match &current {

@@ -100,10 +100,11 @@ def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace, n
     kafka.kubectl("scale deployment/mirror --replicas 0")
     kafka.wait_for("pods --selector app=mirror", "have stopped", lambda found: not found["items"])
     millrace("main", "topics delete payments --yes")
-    kafka.wait_for("topic payments", "is created again", lambda found: (found["status"].get("origin"), found["status"]["partitions"]) == ("Created", 1))
-    kafka.wait_for("consumergroup billing", "has no lag", lambda found: not found["status"].get("lagRecords"))
+    kafka.wait_condition("topic payments", "Ready", "False", "MirrorDeleted")
+    kafka.wait_condition("consumergroup billing", "Ready", "False", "TopicNotFound")
     kafka.kubectl("scale deployment/mirror --replicas 1")
     kafka.wait_for("consumergroup billing", "has its positions again", lambda found: found["status"].get("lagRecords") == 2)
+    kafka.wait_ready("topic/payments")
     assert "Scaled" not in dict(kafka.events("billing"))
 
     # The first member continues at the source's position, and autoscaling takes over.
@@ -115,11 +116,20 @@ def test_topics_and_groups_move_from_another_cluster(clusters: KafkaNamespace, n
 
     # The queue gets no old job, but one that arrives before the operator has seen the promotion.
     kafka.kubectl("annotate consumergroup receipts millrace.dev/pause=true")
-    mirror("promote 'payments*' --use-target billing --quiet-time 2s --timeout 30s")
+    mirror("promote payments --use-target billing --quiet-time 2s --timeout 30s")
     kafka.produce("payments", "paid-5")
     kafka.kubectl("annotate consumergroup receipts millrace.dev/pause-")
     kafka.wait_for("consumergroup receipts", "has one job", lambda found: found["status"].get("lagRecords") == 1, 30)
 
+    # A stop shows on the Topic and its groups.
+    kafka.apply(group("audit", topics=["payments-eu"]))
+    millrace("old", "topics delete payments-eu --yes")
+    millrace("old", "topics create payments-eu")
+    assert "created again" in kafka.wait_condition("topic payments-eu", "Mirroring", "True", "Stopped")["message"]
+    kafka.wait_condition("consumergroup audit", "Moved", "False", "MirrorStopped")
+
+    # After the promotion, the topic grows and keeps its settings.
+    mirror("promote payments-eu --force --yes")
     kafka.wait_condition("topic payments-eu", "Mirroring", "False", "Promoted")
     kafka.wait_ready("topic/payments-eu")
     settings = kafka.settings("payments-eu")

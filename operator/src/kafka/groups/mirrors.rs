@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_client::{Admin, ClientError, Feature};
-use millrace_metadata::config::{MIRROR_STATE, MirrorState};
+use millrace_metadata::config::{MIRROR_STATE, MirrorPhase, MirrorState};
 use millrace_metadata::image::MIRROR_VERSION;
 
 use super::GroupObservation;
@@ -21,14 +21,16 @@ pub(super) async fn add(
 
     let names = BTreeSet::from_iter(observations.iter().flatten().flat_map(topics));
     let states = admin.topic_setting(names.iter().map(ToString::to_string).collect(), MIRROR_STATE).await?;
-    let is_promoted = |state: &String| MirrorState::parse(state).is_some_and(|state| !state.is_read_only());
 
     for group in observations.iter_mut().flatten() {
         for topic in topics(group) {
-            match states.get(&*topic).map(is_promoted) {
-                Some(true) => group.reads_promoted = true,
-                Some(false) => _ = group.mirrors.insert(topic),
-                None => {}
+            let Some(state) = states.get(&*topic) else { continue };
+            let phase = MirrorState::parse(state).map(|state| state.phase);
+            if phase == Some(MirrorPhase::Promoted) {
+                group.reads_promoted = true;
+            } else {
+                group.reads_stopped |= phase == Some(MirrorPhase::Stopped);
+                group.mirrors.insert(topic);
             }
         }
     }

@@ -66,6 +66,8 @@ pub struct GroupObservation {
     pub topics: Option<Vec<GroupTopic>>,
     /// The topics whose lag counts, and that are mirrors before their promotion.
     pub mirrors: BTreeSet<Arc<str>>,
+    /// Whether one of these mirrors has stopped.
+    pub reads_stopped: bool,
     /// Whether one of the other topics is a promoted mirror.
     pub reads_promoted: bool,
 }
