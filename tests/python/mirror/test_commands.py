@@ -3,12 +3,15 @@
 import json
 import urllib.request
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from harness.broker import Broker
+from harness.paths import require
 from harness.ports import free_port
+from harness.process import run_python
 from harness.waiting import until
 from records.support import Commands, avro_record
 
@@ -272,7 +275,7 @@ def test_unread_records_that_only_the_source_has_block_the_promotion(source: Com
     commit(source, "shorter", "shorter", 5)
     wait_for_copy(source, target, "shorter", start_mirror(source, target, "shorter shorter"))
     target.run("topics trim shorter --before 10 --yes")
-    assert "has not read offsets 5 to 9 of shorter-0" in target.error(f"mirror promote shorter {SOON}", 3)
+    assert "has not read offsets 5 to 9 of shorter-0" in target.error(f"mirror promote shorter --use-target '*' {SOON}", 3)
 
     commit(source, "shorter", "shorter", 10)
     assert "offsets 0 to 9 of shorter-0" in target.run(f"mirror promote shorter {SOON}").stderr
@@ -292,3 +295,64 @@ def test_the_first_copy_begins_later_if_the_source_deletes_its_oldest_records(so
     target.run(f"mirror promote overtaken {SOON}")
     assert "during the first copy" in mirror.log.read_text()
     assert read(target, "overtaken") == read(source, "overtaken")
+
+
+@pytest.mark.long
+def test_a_repartition_topic_skips_only_committed_records(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    topic = "app-repartition"
+    create(source, topic, 0)
+    source.client("transactions", topic, "open")
+    commit(source, "app", topic, 0)
+    mirror = start_mirror(source, target, f"app {topic}")
+    wait_for(0, lambda: status(target, topic).get("lag"))
+    mirror.kill()
+
+    # The marker of the copied transaction is deleted, and the next transaction only in part.
+    source.client("transactions", topic, "commit", "abort")
+    commit(source, "app", topic, 2000)
+    source.run(f"topics trim {topic} --before 2000 --yes")
+    mirror = start_mirror(source, target, f"app {topic}")
+    wait_for_copy(source, target, topic, mirror)
+    assert [record[0] for record in read(target, topic)[0]] == list(range(2000, 3001))
+    wait_for({"writes", "group"}, lambda: {blocker["kind"] for blocker in status(target, topic)["blockers"]})
+    assert "warning" not in mirror.log.read_text()
+    mirror.kill()
+
+    write(source, topic, 5)
+    source.run(f"topics trim {topic} --before latest --yes")
+    start_mirror(source, target, f"app {topic}")
+    wait_for("stopped", lambda: status(target, topic)["state"])
+
+
+@pytest.mark.long
+def test_a_new_mirror_remembers_the_groups_that_had_moved(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    create(source, "again", 20)
+    commit(source, "again", "again", 5)
+    start_mirror(source, target, "again again")
+    wait_for({0: 5}, lambda: commits(target, "again"))
+    commit(target, "again", "again", 15)
+    wait_for({"again": "moved"}, lambda: groups(target, "again"))
+
+    reset = "kafka-consumer-groups --group again --reset-offsets"
+    (target.directory / "again.csv").write_text(target.out(f"{reset} --topic again --to-current --dry-run --export"))
+    target.run("topics delete again --yes")
+    wait_for({"again": "rewound"}, lambda: groups(target, "again"))
+    assert "restore its saved positions" in target.error(f"mirror promote again --use-target again {SOON}", 3)
+
+    target.run(f"{reset} --from-file again.csv --execute")
+    target.run(f"mirror promote again --use-target again {SOON}")
+    assert commits(target, "again") == {0: 15}
+
+
+@pytest.mark.long
+def test_a_commit_in_an_open_transaction_blocks_the_promotion(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    create(source, "pending", 20)
+    commit(source, "pending", "pending", 5)
+    require("confluent-kafka")
+    run_python("confluent-kafka", Path(__file__).with_name("pending_commit.py"), "pending", bootstrap=source.broker.bootstrap)
+    wait_for_copy(source, target, "pending", start_mirror(source, target, "pending pending"))
+    assert "unfinished commit" in target.error("mirror promote pending --quiet-time 1s --timeout 6s", 3)
+
+    # A new producer with the same id aborts the transaction.
+    source.client("transactions", "pending")
+    target.run(f"mirror promote pending {SOON}")

@@ -21,8 +21,9 @@ pub(super) fn advice(topic: &str, phase: MirrorPhase, report: Option<&Report>) -
             format!(
                 "to begin again, first stop each group that has moved and save its positions with `millrace kafka-consumer-groups \
                  --bootstrap-server TARGET --group GROUP --topic {topic} --reset-offsets --to-current --dry-run --export`; then run \
-                 `millrace topics delete {topic}`"
-            ),
+                 `millrace topics delete {topic}`"),
+"when the new mirror has no lag, restore those positions with --reset-offsets --from-file FILE --execute, unless the \
+             source has other records at these offsets now".to_owned(),
         ],
         MirrorPhase::Sealed => {
             vec![format!("if the promotion was interrupted, run `millrace mirror promote {topic}` again")]

@@ -182,7 +182,7 @@ fn of_group(
         group.has_source_commits && (group.has_own_commits || (group.has_target_members && group.is_behind));
 
     if group.has_source_members {
-        return Some((Kind::Group, "has members at the source".to_owned()));
+        return Some((Kind::Group, "has members at the source, or an unfinished commit".to_owned()));
     }
     if differs && choice.is_eq() {
         return Some((
@@ -192,7 +192,18 @@ fn of_group(
             ),
         ));
     }
-    if let Some((partition, first, last)) = group.lost.filter(|_| !group.has_moved() && choice.is_le()) {
+    if group.is_rewound && choice.is_ge() {
+        return Some((
+            Kind::Choice,
+            format!(
+                "had moved to an earlier mirror of this topic; restore its saved positions, or let it repeat its records with --use-source {word}"
+            ),
+        ));
+    }
+
+    // A pattern for the groups that have moved must not let the others skip records.
+    let needs_start = !group.has_moved() && rank(terms.use_target) != Some(true);
+    if let Some((partition, first, last)) = group.lost.filter(|_| needs_start) {
         return Some((
             Kind::Lost,
             format!(
@@ -202,7 +213,7 @@ fn of_group(
     }
     let is_idle = report.observed_ms - group.active_ms >= terms.quiet_ms;
     let has_stopped = is_idle || group.state(report.observed_ms) == GroupState::Uncommitted;
-    if has_stopped && !group.has_moved() && !group.uncommitted.is_empty() && choice.is_le() {
+    if has_stopped && needs_start && !group.uncommitted.is_empty() {
         return Some((Kind::Uncommitted, uncommitted_text(topic, report, &word, group)));
     }
     if !is_idle {

@@ -71,6 +71,8 @@ pub(super) struct Group {
     pub(super) has_run: bool,
     /// Whether it has a commit on the target that was not imported.
     pub(super) has_own_commits: bool,
+    /// Whether its own commits were deleted with an earlier mirror of the topic.
+    pub(super) is_rewound: bool,
     /// Whether the target lacks a position of the source.
     pub(super) is_behind: bool,
     /// The partitions with records in which it has no commit on either side.
@@ -88,6 +90,7 @@ pub(super) struct Group {
 pub(super) enum GroupState {
     Active,
     Behind,
+    Rewound,
     Lost,
     Uncommitted,
     Ready,
@@ -112,6 +115,8 @@ impl Group {
             GroupState::Active
         } else if self.is_behind {
             GroupState::Behind
+        } else if self.is_rewound {
+            GroupState::Rewound
         } else if self.lost.is_some() {
             GroupState::Lost
         } else if self.uncommitted.is_empty() {
@@ -128,6 +133,7 @@ impl GroupState {
         match self {
             Self::Active => ("active", "runs at the source"),
             Self::Behind => ("behind", "its positions are not copied yet"),
+            Self::Rewound => ("rewound", "has lost its own positions with an earlier mirror"),
             Self::Lost => ("lost", "needs records that the target has deleted"),
             Self::Uncommitted => ("uncommitted", "needs a start in some partitions"),
             Self::Ready => ("ready", "can start on the target"),

@@ -27,6 +27,8 @@ const TURN: Duration = Duration::from_secs(10);
 const ROUTES_AT_ONCE: usize = 3;
 const PARTITIONS_AT_ONCE: usize = 4;
 const FETCH_BYTES: i32 = 512 << 10;
+/// Only records in an object store need this time.
+const FETCH_WAIT_MS: i32 = 3000;
 
 pub(super) async fn run(process: Rc<Process>) {
     let mut last_pass = Instant::now();
@@ -133,7 +135,7 @@ async fn step(
 
     let mut sides = [Vec::new(), Vec::new()];
     for (side, batches) in [Side::Source, Side::Target].into_iter().zip(&mut sides) {
-        let Some(fetched) = link.read(side, partition, from, fetch_bytes).await? else {
+        let Some(fetched) = link.read(side, partition, from, fetch_bytes, FETCH_WAIT_MS).await? else {
             let start = link.offset(side, partition, OffsetSpec::Earliest).await?;
             return if start > from { Ok((start.min(offsets.end), false)) } else { Err(unavailable()) };
         };

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_client::{Admin, ClientError, CommittedOffset, ListGroupsOptions};
+use futures_util::future::join_all;
+use millrace_client::{Admin, ClientError, CommittedOffset, ListGroupsOptions, Target};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
 use super::shared::Process;
 use crate::commands::mirror::requests::Side;
@@ -50,7 +52,7 @@ impl Groups {
             .err()
             .map(|error| format!("not all groups are known {}", Side::Source.failure("", error).message));
 
-        let mut sources = BTreeMap::new();
+        let mut sources = BTreeMap::<String, Positions>::new();
         for (name, result) in positions(process, &process.source, Vec::from_iter(names)).await {
             match result {
                 Ok(source) if source.topics.is_empty() && !remembered.contains(&name) => {}
@@ -72,6 +74,25 @@ impl Groups {
             }
         }
 
+        let idle = Vec::from_iter(
+            sources.iter().filter(|(_, source)| !source.has_members).map(|(name, _)| name.clone()),
+        );
+        for names in idle.chunks(GROUPS_AT_ONCE) {
+            let answers = join_all(names.iter().map(|name| has_pending_commit(&process.source, name))).await;
+            for (name, answer) in names.iter().zip(answers) {
+                match answer {
+                    Some(is_pending) => {
+                        sources.entry(name.clone()).and_modify(|source| source.has_members = is_pending);
+                    }
+                    None => {
+                        sources.remove(name);
+                        groups.problem =
+                            Some(format!("the source's coordinator of the group '{name}' does not answer"));
+                    }
+                }
+            }
+        }
+
         for (name, result) in positions(process, &process.target, sources.keys().cloned().collect()).await {
             match result {
                 Ok(target) => {
@@ -82,6 +103,31 @@ impl Groups {
         }
         groups
     }
+}
+
+/// Whether a transaction has a commit that the coordinator does not show yet (KIP-447). Its producer may already have ended.
+async fn has_pending_commit(admin: &Admin, group: &str) -> Option<bool> {
+    let request = |version: i16| {
+        let mut request = OffsetFetchRequest { require_stable: version >= 7, ..Default::default() };
+        if version >= 8 {
+            request.groups.push(OffsetFetchRequestGroup { group_id: group.to_owned(), ..Default::default() });
+        } else {
+            request.group_id = group.to_owned();
+            request.topics = None;
+        }
+        request
+    };
+    let response = admin.client().send_with(Target::Coordinator(group.to_owned()), request);
+    let response = tokio::time::timeout(admin.limit(), response).await.ok()?.ok()?;
+
+    let code = response.groups.first().map_or(response.error_code, |group| group.error_code);
+    let old =
+        response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
+    let new = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    let is_pending = old
+        .chain(new.map(|partition| partition.error_code))
+        .any(|code| code == ErrorCode::UNSTABLE_OFFSET_COMMIT);
+    matches!(code, ErrorCode::NONE | ErrorCode::GROUP_ID_NOT_FOUND).then_some(is_pending)
 }
 
 /// Asks for few groups at a time, because the answers also have their commits in all other topics.

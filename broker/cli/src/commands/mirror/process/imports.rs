@@ -102,6 +102,7 @@ fn observe(group: &mut Group, source: Observed<'_>, target: Observed<'_>, now_ms
         }
         group.has_own_commits |= !imported.contains(&commit.offset);
     }
+    group.is_rewound &= !group.has_own_commits;
 }
 
 /// Adds what another process has imported, so that two processes do not take each other's commits for those of a moved group.

@@ -135,16 +135,18 @@ impl Link {
         Ok(results)
     }
 
-    /// Reads at least one batch without waiting. `None` if the offset is outside the leader's log.
+    /// Reads at least one batch. `None` if the offset is outside the leader's log.
     pub(super) async fn read(
         &self,
         side: Side,
         partition: &Partition,
         offset: i64,
         max_bytes: i32,
+        max_wait_ms: i32,
     ) -> Result<Option<Fetched>, Fault> {
-        let results =
-            self.fetch(side, &[Wanted { partition, offset, leader_epoch: None }], max_bytes, 0).await;
+        let results = self
+            .fetch(side, &[Wanted { partition, offset, leader_epoch: None }], max_bytes, max_wait_ms)
+            .await;
         match results.and_then(|mut results| results.remove(partition.id()).transpose()) {
             Ok(None) => Err(Fault::Retry(format!("a quota delays the reading of {}", partition.id()))),
             Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(None),

@@ -14,6 +14,7 @@ mod groups;
 mod imports;
 mod link;
 mod monitoring;
+mod overtaken;
 mod phases;
 mod resume;
 mod routes;

@@ -119,6 +119,7 @@ pub(super) struct Mirror {
     pub(super) is_compacted: Cell<bool>,
     /// Whether a group of the source reads the mirror; `None` until the groups are known.
     pub(super) has_moved_group: Cell<Option<bool>>,
+    pub(super) source_groups: RefCell<Vec<String>>,
     /// Why the source's settings cannot be followed.
     pub(super) settings_problem: RefCell<Option<String>>,
     /// When an end of the source last moved.

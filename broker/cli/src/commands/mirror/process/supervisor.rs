@@ -15,7 +15,7 @@ use super::shared::{Mirror, Process};
 use super::{phases, topics};
 use crate::commands::failure::Failure;
 use crate::commands::mirror::journal::Journal;
-use crate::commands::mirror::report::{GroupState, Report};
+use crate::commands::mirror::report::{Group, GroupState, Report};
 use crate::commands::mirror::requests::{self, Side};
 use crate::commands::session::Session;
 use crate::commands::units;
@@ -143,6 +143,11 @@ impl<'a> Supervisor<'a> {
                 plan_imports(process, mirror, report, &groups, &mut imports);
                 let has_moved = report.groups.values().any(|group| group.has_moved() || group.has_run);
                 mirror.has_moved_group.set((has_moved || groups.problem.is_none()).then_some(has_moved));
+                let readers = report
+                    .groups
+                    .iter()
+                    .filter(|(_, group)| group.has_source_commits || group.has_source_members);
+                mirror.source_groups.replace(readers.map(|(name, _)| name.clone()).collect());
                 report.problem = report.problem.take().or(refusal).or_else(|| groups.problem.clone());
             } else {
                 report.partitions = mirror.progress();
@@ -283,7 +288,10 @@ fn warn_of_topics(process: &Process, failures: Vec<(String, Failure)>) {
 fn observe(mirror: &Rc<Mirror>, report: &mut Report, started_ms: i64) {
     let topic_id = mirror.target_id.to_string();
     if report.topic_id != topic_id {
-        *report = Report { topic_id, ..Report::default() };
+        let moved = report.groups.iter().filter(|(_, group)| group.has_own_commits || group.is_rewound);
+        let groups =
+            moved.map(|(name, _)| (name.clone(), Group { is_rewound: true, ..Group::default() })).collect();
+        *report = Report { topic_id, groups, ..Report::default() };
     }
     report.partitions = mirror.progress();
     report.source_partitions = mirror.source_partitions.get();
