@@ -1,6 +1,7 @@
 """Runs the services of application.py, and compares what they have written and read."""
 
 import json
+from functools import cached_property
 from itertools import zip_longest
 from pathlib import Path
 from typing import NamedTuple
@@ -47,11 +48,16 @@ class Ledger:
         """The entries of each process that the service has had."""
         return [[Entry(*json.loads(line)) for line in file.read_text().split("\n")[:-1]] for file in self.files[service]]
 
+    @cached_property
+    def acknowledged(self) -> list[Entry]:
+        assert "shop" not in self.running
+        return [entry for run in self.runs("shop") for entry in run]
+
     def written(self, topic: str) -> list[list[Entry]]:
         """The acknowledged records of each partition. Each order must lead to one invoice."""
         if topic == "invoices":
             return [[order._replace(topic=topic, offset=None) for order in orders] for orders in self.written("orders")]
-        return by_partition([entry for run in self.runs("shop") for entry in run if entry.topic == topic])
+        return by_partition([entry for entry in self.acknowledged if entry.topic == topic])
 
     def processed(self, group: str) -> list[list[Entry]]:
         """A process can get a record again after it has lost its coordinator. A repetition in its successor stays in the result."""

@@ -8,8 +8,8 @@ from pathlib import Path
 from harness import java
 from harness.broker import Broker, KafkaBroker, brokers_in_metadata
 from harness.cluster import Cluster
-from harness.credentials import AUTHORIZER, create_ca, issue, jaas, write_login
-from harness.paths import CACHE, TESTS, require
+from harness.credentials import AUTHORIZER, create_ca, issue, jaas, run, write_login
+from harness.paths import CACHE, MILLRACE, TESTS, require
 from harness.ports import free_port
 from harness.process import Process
 from harness.waiting import until
@@ -157,7 +157,10 @@ class Source:
         for operations, resource in [(on_topics, "--topic *"), (on_groups, "--group *")]:
             if operations:
                 self.allow(user, operations, resource)
-        self.admin.run(f"kafka-configs --alter --entity-type users --entity-name {user} --add-config {SCRAM}=[password=secret]")
+
+        is_old = isinstance(self.cluster, ZooKeeperCluster)
+        tool = java.command("kafka.admin.ConfigCommand", libs=OLD_LIBS) if is_old else [MILLRACE, "kafka-configs"]
+        run(*tool, *self.admin.options, "--alter", "--entity-type", "users", "--entity-name", user, "--add-config", f"{SCRAM}=[password=secret]")
         file = write_login(self.admin.directory, self.ca, SCRAM, user, "secret")
 
         def at(addresses: str) -> Commands:
