@@ -5,6 +5,7 @@ import argparse
 import contextlib
 import functools
 import json
+import math
 import os
 import signal
 import socket
@@ -28,8 +29,9 @@ from harness.java import KAFKA_4_1
 from harness.process import Process
 
 LIST_OFFSETS = 2
-WINDOW_RECORDS = 500_000
-WARM_UP_MAX_S = 120
+WINDOW_RECORDS = 400_000
+# The last windows of the warm-up are measured, to see whether MirrorMaker is steady.
+WARM_UP_WINDOWS, WARM_UP_MAX_S = 3, 60
 WIDE_PARTITIONS, WIDE_RATE, WIDE_BACKLOG_RECORDS = 1000, 10_000, 300_000
 # Longer than the time between two of the mirror's comparisons.
 WIDE_S = 70
@@ -184,7 +186,13 @@ def side_by_side(client: load.Client, pairs: int, scale: float) -> str:
     records = round(WINDOW_RECORDS * scale)
     with MirrorMaker() as rival, Mirror() as mirror:
         rival.start(compare.BROKER_CPU)
-        is_steady = load.warm(rival.name, lambda: rival.window(client, records)["cpu_us"], FIRST_WARM_UP_RECORDS // WINDOW_RECORDS, WARM_UP_MAX_S * scale)
+        processes.move(rival.broker_pids, BOTH_CPUS)
+        for _ in range(math.ceil((FIRST_WARM_UP_RECORDS / WINDOW_RECORDS - WARM_UP_WINDOWS) * scale)):
+            client.run(rival.source, Job(topic=rival.topic, produce=records))
+            rival.wait_for_copy()
+            rival.delete_records()
+        is_steady = load.warm(rival.name, lambda: rival.window(client, records)["cpu_us"], WARM_UP_WINDOWS, WARM_UP_MAX_S * scale)
+
         mirror.start(compare.BROKER_CPU)
         mirror.window(client, records)
         windows = [(mirror.window(client, records), rival.window(client, records)) for _ in range(pairs)]

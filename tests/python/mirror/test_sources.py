@@ -150,6 +150,8 @@ def test_deleted_records_stop_a_topic_unless_they_are_copied(kafka: Source, logi
     mirror = start_mirror(login, target, "old 'trimmed-*'")
     for topic in starts:
         wait_for_copy(source, target, topic, mirror)
+    # A first copy that retention overtakes begins later instead.
+    until("the first copy is reported", lambda: all(status(target, topic)["lag"] == 0 for topic in starts), 30, 0.2)
 
     mirror.kill()
     for topic, start in starts.items():
