@@ -66,7 +66,7 @@ spec:
     - {resource: Topic, name: __millrace_mirror, operations: [All]}
     # The process checks that the cluster has no schemas with other ids.
     - {resource: Topic, name: _schemas, operations: [Describe, DescribeConfigs]}
-    - {resource: Group, name: "*", operations: [Read]}
+    - {resource: Group, name: "*", operations: [Read, Delete]}
 ---
 # Optional, before or after the process starts. Its condition Mirroring is True until the promotion.
 # Apply a ConsumerGroup only once it is True, so that the operator does not start the consumers.

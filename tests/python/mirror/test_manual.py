@@ -26,7 +26,12 @@ def printed(start: str) -> str:
 
 def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Broker], request: pytest.FixtureRequest) -> None:
     old, new = (Commands(new_broker(name).start()) for name in ["manual-old", "manual-new"])
-    new.environment["XDG_CONFIG_HOME"] = str(new.directory / "config")
+
+    def run_printed(start: str) -> None:
+        line = printed(start).replace("localhost:9092", new.broker.bootstrap).replace("kafka:9092", old.broker.bootstrap)
+        environment = new.environment | {"MILLRACE_BOOTSTRAP_SERVER": new.broker.bootstrap}
+        subprocess.run(f"{MILLRACE} {line}", shell=True, cwd=new.directory, env=environment, timeout=150, check=True)
+
     old.run("produce orders", "old\n" * 18_399)
     consumer = old.start("consume orders --group billing --from-beginning")
     request.addfinalizer(consumer.kill)
@@ -41,17 +46,19 @@ def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Bro
     until("the group is ready", lambda: status(new, "orders")["groups"][0]["state"] == "ready", 30, 0.5)
     assert new.out("consume orders --group billing --count 1") == "unread\n"
 
-    new.run(printed("mirror promote"))
+    run_printed("mirror promote")
     new.run("produce orders", "new\n")
     assert status(new, "orders")["final_offsets"] == [18_400]
 
     mirror.terminate()
-    subprocess.run(old.argv("profiles create old"), env=new.environment, check=True)
-    new.run(printed("topics copy"))
+    run_printed("topics copy")
     assert read(old, "orders") == read(new, "orders")
+    run_printed("kafka-consumer-groups --bootstrap-server localhost:9092")
+    run_printed("kafka-consumer-groups --bootstrap-server kafka:9092")
+    assert old.out("consume orders --group billing --count 1") == "new\n"
 
-    new.run(printed("config unset"))
-    subprocess.run([MILLRACE, *printed("kafka-features").replace("localhost:9092", new.broker.bootstrap).split()], check=True)
+    run_printed("config unset")
+    run_printed("kafka-features")
     new.run("config unset topic orders mirror.state")
 
 
