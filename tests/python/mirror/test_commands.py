@@ -83,7 +83,7 @@ def test_bad_input_is_named(source: Commands, target: Commands) -> None:
     for line, code, text in [
         ("run bad used", 2, "--source-bootstrap-server"),
         ("run bad used --source-bootstrap-server ''", 2, "is empty"),
-        (f"run 'used*' used {options}", 2, "ASCII letters"),
+        (f"run 'used*' used {options}", 2, "comes before the topics"),
         (f"run bad used:0 {options}", 2, "ASCII letters"),
         (f"run bad __consumer_offsets {options}", 2, "internal topics"),
         (f"run bad used {source_options(target)}", 2, "same cluster"),
@@ -150,6 +150,9 @@ def test_topics_settings_and_partitions_are_followed_until_the_promotion(source:
     assert "name it to fill it" in target.error(f"mirror run follow 'follow*' {source_options(source)}")
     mirror = start_mirror(source, target, "follow follow 'follow*'")
     wait_for_copy(source, target, "follow", mirror)
+    assert "read-only copy from 'follow'" in target.out("topics describe follow")
+    assert "__millrace_mirror" not in target.out("topics list")
+    assert "has mirrored records" in target.run("queues create follow-jobs --topic follow --dry-run").stderr
     assert "is a mirror of 'follow'" in target.error(f"mirror run second follow {source_options(source)}")
 
     source.run("config set topic follow retention.ms=990000000 retention.bytes=999999999")

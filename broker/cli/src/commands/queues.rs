@@ -190,6 +190,11 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
 
     let of_jobs = existing_settings(session, topic).await?;
     let entries = of_jobs.as_deref().unwrap_or_default();
+    if own.is_empty()
+        && value(entries, millrace_metadata::config::MIRROR_STATE).is_some_and(|state| !state.is_empty())
+    {
+        screen.warn(format!("'{topic}' has mirrored records, so the queue repeats the jobs that were finished at the source; to skip all present jobs, run `millrace groups reset {queue} --queue --topic {topic} --to latest`"));
+    }
     if let Some(other) = other_queue(entries, queue)
         && value(entries, "retention.ms") != Some("-1")
     {

@@ -35,7 +35,7 @@ pub(super) fn advice(topic: &str, phase: MirrorPhase, report: Option<&Report>) -
 
 fn before_promotion(topic: &str, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter(only_at_source(topic, report));
-    if report.groups.is_empty() {
+    if report.groups.is_empty() && topic != millrace_schemas::TOPIC {
         lines.push(
             "the source shows no group of this topic; if there are some, its login needs Describe on them"
                 .to_owned(),
@@ -62,7 +62,7 @@ fn for_late_records(topic: &str, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter(late.map(|progress| {
         format!(
             "to add the late records of partition {0}, run `millrace topics copy {topic}:{0} {topic} --from {1} --append \
-             --ignore-schemas --profile SOURCE --target-profile TARGET`",
+             --ignore-schemas --bootstrap-server SOURCE --target-bootstrap-server TARGET`",
             progress.partition, progress.end
         )
     }));

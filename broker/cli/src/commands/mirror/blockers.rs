@@ -143,8 +143,8 @@ fn of_records(topic: &str, report: &Report, quiet_ms: i64) -> Vec<Blocker> {
         add(
             Kind::Writes,
             format!(
-                "the source must get no new records for {}; stop its producers",
-                units::duration(quiet_ms)
+                "the source must get no new records for another {}",
+                units::duration(quiet_ms - (report.observed_ms - report.changed_ms).max(0))
             ),
         );
     }

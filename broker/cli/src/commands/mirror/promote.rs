@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use millrace_client::search::topic_matches;
 use millrace_metadata::config::MirrorPhase;
 use serde_json::json;
 
@@ -166,11 +167,20 @@ async fn wait_until_ready(
             return Ok((mirrors, reports));
         }
         if needs_user || started.elapsed() >= args.timeout {
+            for pattern in args.use_target.iter().chain(&args.use_source) {
+                if !reports
+                    .values()
+                    .flat_map(|report| report.groups.keys())
+                    .any(|group| topic_matches(pattern, group))
+                {
+                    screen.warn(format!("'{pattern}' matches no group of the source"));
+                }
+            }
             for (mirror, blocker) in found {
                 screen.fail(&Failure::new(format!("{}: {}", mirror.topic.name, blocker.message)));
             }
-            let failure = Failure::new("nothing was promoted")
-                .hint("`millrace mirror status` has the details; --force abandons the source");
+            let failure =
+                Failure::new("nothing was promoted").hint("`millrace mirror status` has the details");
             return Err(Failure { status: BLOCKED, ..failure });
         }
         if are_current && found.iter().all(|(_, blocker)| blocker.kind == Kind::Trial) {

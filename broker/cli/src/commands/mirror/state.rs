@@ -94,7 +94,7 @@ pub(super) async fn select(
         if !mirrors.iter().any(|mirror| topic_matches(pattern, &mirror.topic.name)) {
             let problem = if is_pattern(pattern) { "matches no mirror" } else { "is not a mirror" };
             return Err(Failure::new(format!("'{pattern}' {problem}"))
-                .hint("`millrace mirror status` lists the mirrors")
+                .hint("`millrace mirror status` lists the mirrored topics")
                 .suggest(pattern, mirrors.iter().map(|mirror| &*mirror.topic.name)));
         }
     }

@@ -8,7 +8,7 @@ use super::BLOCKED;
 use super::advice::advice;
 use super::blockers::{Blocker, Kind, QUIET_MS, Terms, blockers, report_of};
 use super::journal::Journal;
-use super::report::{Progress, Report};
+use super::report::{GroupState, Progress, Report};
 use super::state::{self, MirrorTopic};
 use crate::commands::failure::Failure;
 use crate::commands::screen::{Screen, Tone};
@@ -63,7 +63,10 @@ impl Status {
         let mut groups = Vec::new();
         if let Some(report) = current {
             for (name, group) in &report.groups {
-                let (state, meaning) = group.state(report.observed_ms).words();
+                let (state, mut meaning) = group.state(report.observed_ms).words();
+                if group.state(report.observed_ms) == GroupState::Active && !group.has_source_members {
+                    meaning = "has no members at the source; watching for commits";
+                }
                 groups.push(GroupStatus { group: name.clone(), state, topic: topic.clone(), meaning });
             }
         }
@@ -160,7 +163,7 @@ fn show(statuses: &[Status], screen: &mut Screen<'_>) {
         screen.line(if status.blockers.is_empty() {
             format!("{}:", status.topic)
         } else {
-            format!("{} cannot be promoted yet:", status.topic)
+            format!("Before {} can be promoted:", status.topic)
         });
         status.blockers.iter().for_each(|blocker| screen.line(format!("  {}", blocker.message)));
         status.advice.iter().for_each(|line| screen.line(format!("  hint: {line}")));

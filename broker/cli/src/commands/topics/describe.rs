@@ -7,6 +7,7 @@ use millrace_client::{
     ConfigResource, ConfigSource, DescribeConfigsOptions, PartitionView, ResourceKind, TopicPartition,
     TopicScope, TopicView,
 };
+use millrace_metadata::config::{MIRROR_SOURCE, MIRROR_STATE, MirrorState};
 use serde::Serialize;
 
 use crate::commands::completion;
@@ -127,7 +128,20 @@ fn fields(topic: &Description, screen: &Screen<'_>) -> Vec<(&'static str, String
     fields.push(("records", units::total(&records, |sum| sum.to_string())));
     let sizes: Vec<_> = topic.partitions.iter().map(|partition| partition.bytes).collect();
     fields.push(("size", units::total(&sizes, units::size)));
-    for (at, (name, value)) in topic.configs.iter().enumerate() {
+
+    let config = |key: &str| topic.configs.get(key).cloned().flatten();
+    if let Some(state) = config(MIRROR_STATE).as_deref().and_then(MirrorState::parse) {
+        let source = config(MIRROR_SOURCE).unwrap_or_default();
+        let text = if state.is_read_only() {
+            format!("read-only copy from '{source}'; see `millrace mirror status`")
+        } else {
+            "promoted".to_owned()
+        };
+        fields.push(("mirror", text));
+    }
+    for (at, (name, value)) in
+        topic.configs.iter().filter(|(name, _)| name.as_str() != MIRROR_STATE).enumerate()
+    {
         let title = if at == 0 { "configs" } else { "" };
         let value = readable(name, value.as_deref().unwrap_or_default(), screen);
         fields.push((title, format!("{name}={value}")));

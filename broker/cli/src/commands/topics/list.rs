@@ -52,7 +52,8 @@ struct Row {
 pub(super) async fn run(session: &Session, args: &ListArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let replication = Replication::read(session, TopicScope::All).await?;
     let is_listed = |topic: &&TopicView| {
-        topic.name.contains(&args.contains) && (args.all || !topic.is_internal) && topic.error.is_ok()
+        let is_hidden = topic.is_internal || *topic.name == *millrace_protocol::mirror::REPORTS_TOPIC;
+        topic.name.contains(&args.contains) && (args.all || !is_hidden) && topic.error.is_ok()
     };
     let topics: Vec<&TopicView> = replication.topics().filter(is_listed).collect();
     if args.quiet {

@@ -112,12 +112,26 @@ async fn copy(link: &Link, inbox: &Inbox, cursors: &mut Vec<Cursor>) -> Fault {
             }
         }
 
-        // A partition with a backlog can fill a fetch, so it lets the others go first in the next one.
-        cursors.sort_by_key(|cursor| cursor.unsent.is_some() && cursor.is_behind());
+        rotate(cursors);
         has_backlog =
             cursors.iter().any(Cursor::is_behind) && cursors.iter().any(|cursor| cursor.unsent.is_some());
     }
     Fault::Retry("a leader has closed its connection".to_owned())
+}
+
+/// Orders the next fetch, in which the first partitions can take all the room. Those that have caught up keep their place in front of
+/// a backlog while they leave it half of that room.
+fn rotate(cursors: &mut [Cursor]) {
+    let bytes = |is_behind: bool| -> i64 {
+        cursors
+            .iter()
+            .filter(|cursor| cursor.is_behind() == is_behind)
+            .filter_map(|cursor| cursor.unsent)
+            .map(|(_, bytes)| bytes)
+            .sum()
+    };
+    let is_crowded = bytes(false) > bytes(true);
+    cursors.sort_by_key(|cursor| cursor.unsent.is_some() && (is_crowded || cursor.is_behind()));
 }
 
 /// Keeps the cursors whose leaders are unchanged, in their order.

@@ -84,6 +84,9 @@ fn selects(pattern: &str, topic: &str) -> bool {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
+    if text.contains(['*', '?']) {
+        return Err("a name for the source comes before the topics, such as old".to_owned());
+    }
     let is_valid = (1..=NAME_BYTES_MAX).contains(&text.len())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
     if is_valid {

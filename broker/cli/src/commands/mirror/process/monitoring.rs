@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::get;
 use bytes::Bytes;
-use indicatif::ProgressBar;
+use indicatif::{ProgressBar, ProgressStyle};
 use millrace_client::{Admin, IsolationLevel};
 use millrace_protocol::mirror::HEARTBEAT_INTERVAL;
 use tokio::net::TcpListener;
@@ -108,6 +108,10 @@ impl Metrics {
 
 pub(super) async fn show_progress(process: &Process, bar: &ProgressBar, screen: &mut Screen<'_>) {
     let mut announced = HashSet::new();
+    let copying = bar.style();
+    let following =
+        ProgressStyle::with_template("{spinner} {human_pos} records copied; following the source")
+            .unwrap_or_else(|_| bar.style());
     loop {
         let mirrors = process.mirrors();
         for mirror in &mirrors {
@@ -120,6 +124,7 @@ pub(super) async fn show_progress(process: &Process, bar: &ProgressBar, screen: 
 
         let copied: i64 = mirrors.iter().map(|mirror| mirror.copied_records.get()).sum();
         let remaining: i64 = mirrors.iter().filter_map(|mirror| lag(mirror)).sum();
+        bar.set_style(if remaining == 0 { following.clone() } else { copying.clone() });
         bar.set_length((copied + remaining) as u64);
         bar.set_position(copied as u64);
         process.metrics.update(&process.args.name, &mirrors);

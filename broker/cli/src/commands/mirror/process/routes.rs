@@ -116,9 +116,15 @@ fn route(
     source: &ClusterView,
     target: &ClusterView,
 ) -> Result<(Route, Assignment), Fault> {
+    // A single copier would leave both brokers idle while it prepares an append.
+    let lane =
+        if source.brokers.len() == 1 && target.brokers.len() == 1 { partition.id().partition % 2 } else { 0 };
     let (source, source_epoch) = leader(Side::Source, source, partition.id())?;
     let (target, target_epoch) = leader(Side::Target, target, partition.id())?;
-    Ok((Route { source, target }, Assignment { partition: partition.clone(), source_epoch, target_epoch }))
+    Ok((
+        Route { source, target, lane },
+        Assignment { partition: partition.clone(), source_epoch, target_epoch },
+    ))
 }
 
 fn leader(

@@ -171,6 +171,8 @@ impl Mirror {
 pub(super) struct Route {
     pub(super) source: NodeAddress,
     pub(super) target: NodeAddress,
+    /// Tells apart the copiers of the same leaders.
+    pub(super) lane: i32,
 }
 
 pub(super) struct PartitionState {
