@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import pytest
 
 from harness.prometheus import alert_rules
+from harness.waiting import until
 from support.applications import SLOW, deploy, kill_broker, millrace, produce
 from support.kafka import CLUSTER, group, kafka_namespace, topic
 from support.operator import crash
@@ -102,6 +103,16 @@ def views(kafka, prometheus):
     }
 
 
+def measured_views(kafka, prometheus):
+    """The preferred leaders return up to five minutes after the kills, and a new coordinator measures for about a minute."""
+
+    def if_measured():
+        shown = views(kafka, prometheus)
+        return all("not-measured" not in verdicts.values() for verdicts in shown.values()) and shown
+
+    return until("all groups are measured", if_measured, 120, 5)
+
+
 def record(kafka, operator, prometheus):
     alerts, generations, start = [], [], time.monotonic()
     for step in range(20 * STEPS_PER_MINUTE + 1):
@@ -120,7 +131,7 @@ def record(kafka, operator, prometheus):
         verdicts = {labels["group"]: labels["verdict"] for labels, _ in prometheus.query("millrace_group_verdict")}
         print(minute, generations[-1], dict(sorted(verdicts.items())), sorted(alerts[-1], key=str), flush=True)
 
-    return Recording(alerts, generations, views(kafka, prometheus), kafka.get("consumergroup steady")["status"], kafka.events("steady"))
+    return Recording(alerts, generations, measured_views(kafka, prometheus), kafka.get("consumergroup steady")["status"], kafka.events("steady"))
 
 
 @pytest.fixture(scope="module")
