@@ -199,7 +199,7 @@ spec:
                 format: int64
                 type: integer
               conditions:
-                description: 'Conditions. Ready: the topic matches the spec, and each partition has a leader and min.insync.replicas. AutoscalingBlocked: exists while more partitions would not help or not be safe, and says why. KeyOrderKept: the result of the last growth with spec.keepKeyOrder; Unknown while partitions are held. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with isolation.level=read_committed, and names it, its partition and its start. Restored: whether the topic came from spec.restoreFrom. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
+                description: 'Conditions. Ready: the topic matches the spec, and each partition has a leader and min.insync.replicas. AutoscalingBlocked: exists while more partitions would not help or not be safe, and says why. KeyOrderKept: the result of the last growth with spec.keepKeyOrder; Unknown while partitions are held. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with isolation.level=read_committed, and names it, its partition and its start. Restored: whether the topic came from spec.restoreFrom. Mirroring: True while the topic is a read-only mirror, and False after its promotion. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -279,7 +279,7 @@ spec:
                 format: int64
                 type: integer
               origin:
-                description: Created if the operator created the topic, Adopted if it existed before or was restored. A resource that takes over the topic of a deleted resource has the same origin.
+                description: Created if the operator created the topic, Adopted if it existed before, was restored or has become a mirror. A resource that takes over the topic of a deleted resource has the same origin.
                 enum:
                 - Created
                 - Adopted
