@@ -2,8 +2,8 @@
 //! partition has one replica, the high watermark is the end of the log. Otherwise it comes from the crate
 //! `millrace-replication` on the leader, and from the leader on a follower.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use millrace_log::{
     AppendInfo, AppendOptions, AppendOrigin, DecompressionBudget, EpochEnd, FileRange, Latest, Log, LogError,
@@ -121,7 +121,7 @@ pub struct Partition {
     leads_since: AtomicI32,
     /// When this broker last replaced another leader, on a steady clock.
     elected_at_ms: AtomicI64,
-    overtaking: Mutex<OvertakingBatches>,
+    overtaking: Mutex<Option<Box<OvertakingBatches>>>,
     /// The progress of the followers, while this broker leads a replicated partition. Lock `leadership` first.
     replicas: Mutex<Option<Box<Replicas>>>,
     /// Whether this replica was removed with its topic, and has not just moved.
@@ -136,7 +136,8 @@ pub struct Partition {
     /// Consumers that wait for the high watermark.
     waiters: Waiters,
     health: Health,
-    mirror: Mirror,
+    /// Only a topic that has been a mirror needs this memory.
+    mirror: OnceLock<Box<Mirror>>,
     streams_guard: Mutex<Option<Box<StreamsGuard>>>,
     metrics: Arc<TopicMetrics>,
     scheduled_log: Arc<ScheduledLog>,
@@ -164,7 +165,7 @@ impl Partition {
             scheduled_log: ScheduledLog::new(Arc::clone(&log)),
             flushes,
             health: Health::of(&log),
-            mirror: Mirror::default(),
+            mirror: OnceLock::new(),
             streams_guard: Mutex::new(None),
             waiters: Waiters::new(Arc::clone(&log)),
             log,
@@ -267,7 +268,7 @@ impl Partition {
         let is_newer = leadership.leader_epoch < new.leader_epoch;
         if !leadership.is_leader {
             self.leads_since.store(new.leader_epoch, Ordering::Release);
-            *self.overtaking.lock() = OvertakingBatches::default();
+            *self.overtaking.lock() = None;
             // The first leader of a partition has no predecessor.
             if new.leader_epoch > 0 {
                 self.elected_at_ms.store(steady_ms(), Ordering::Release);
@@ -422,7 +423,7 @@ impl Partition {
     /// Whether earlier batches of the producer may still be on their way to this new leader.
     fn may_overtake(&self, header: &BatchHeader) -> bool {
         let lacks_earlier = self.log.lacks_earlier_batches(header);
-        self.overtaking.lock().refuses(header, lacks_earlier)
+        self.overtaking.lock().get_or_insert_default().refuses(header, lacks_earlier)
     }
 
     /// Tells followers and consumers about an append. The caller holds the lock of `leadership`.

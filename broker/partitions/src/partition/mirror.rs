@@ -45,13 +45,13 @@ pub struct MirrorProgress {
 impl Partition {
     /// Whether the topic is a mirror that is not promoted yet.
     pub fn is_mirror(&self) -> bool {
-        self.mirror.is_read_only.load(Ordering::Acquire)
+        self.mirror.get().is_some_and(|mirror| mirror.is_read_only.load(Ordering::Acquire))
     }
 
     /// `None` unless [`Partition::is_mirror`]. May wait for an append.
     pub fn mirror_progress(&self) -> Option<MirrorProgress> {
         let elected_ms = self.elected_at_ms.load(Ordering::Acquire);
-        blocking::lock(&self.mirror.state).as_ref().map(|state| MirrorProgress {
+        blocking::lock(&self.mirror.get()?.state).as_ref().map(|state| MirrorProgress {
             silent_ms: steady_ms() - state.heard_ms.max(elected_ms),
             behind_ms: if state.heard_ms < elected_ms { 0 } else { state.behind_ms },
         })
@@ -60,14 +60,16 @@ impl Partition {
     /// Waits for the running appends if the phase changes.
     pub(crate) fn set_mirror_phase(&self, phase: Option<MirrorPhase>) {
         let phase = phase.filter(|phase| *phase != MirrorPhase::Promoted);
-        if self.mirror.state.lock().as_ref().map(|state| state.phase) == phase {
+        if self.mirror.get().and_then(|mirror| mirror.state.lock().as_ref().map(|state| state.phase)) == phase
+        {
             return;
         }
 
         let _appends = self.leadership.write();
-        *self.mirror.state.lock() =
+        let mirror = self.mirror.get_or_init(Box::default);
+        *mirror.state.lock() =
             phase.map(|phase| Box::new(State { phase, heard_ms: steady_ms(), behind_ms: 0 }));
-        self.mirror.is_read_only.store(phase.is_some(), Ordering::Release);
+        mirror.is_read_only.store(phase.is_some(), Ordering::Release);
     }
 
     /// Appends copies, or seals the partition. The base offset of the result is the end of the log.
@@ -86,7 +88,7 @@ impl Partition {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
         }
 
-        let mut state = blocking::lock(&self.mirror.state);
+        let mut state = blocking::lock(&self.mirror.get_or_init(Box::default).state);
         match (state.as_deref_mut(), write.is_seal) {
             (Some(State { phase: MirrorPhase::Sealed, .. }), true) => self.abort_copied(&leadership)?,
             (Some(State { phase: MirrorPhase::Copying, heard_ms, behind_ms }), false) => {
