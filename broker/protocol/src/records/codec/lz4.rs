@@ -205,6 +205,12 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_frame_can_end_with_an_empty_block() {
+        let frame = [&FRAME_MAGIC[..], b"\x60\x40\x82", b"\x01\0\0\x80a\0\0\0\x80", &END_MARK].concat();
+        assert_eq!(decompress(&frame, 100).unwrap(), b"a");
+    }
+
+    #[test]
     fn invalid_frames_are_unchanged() {
         for frame in [&b""[..], b"\x04\x22\x4d\x18", b"\x04\x22\x4d\x18\x61\x40\x82", &[0xff; 20]] {
             set_v1_header_checksum(&mut frame.to_vec());
