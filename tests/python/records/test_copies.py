@@ -70,7 +70,8 @@ def test_a_copy_keeps_the_retention_and_names_the_groups_that_stay(single: Comma
     single.run("groups reset Zähler --topic moved --to latest --yes")
     single.run("groups reset movers --queue --topic moved --to latest --yes")
     assert "warning" not in single.run("topics copy moved moved-nearby").stderr
-    advice = single.run(copy).stderr
+    advice, alternative = single.run(copy).stderr.split("unlike a copy")
+    assert suggested(alternative) == "mirror run"
     assert "unread ones: 'Zähler', 'movers'\n" in advice
     Commands(other.broker, ["--yes"]).run(suggested(advice).replace("GROUP", "Zähler"))
     other.run("produce moved", "c\n")
