@@ -119,8 +119,8 @@ async fn copy(link: &Link, inbox: &Inbox, cursors: &mut Vec<Cursor>) -> Fault {
     Fault::Retry("a leader has closed its connection".to_owned())
 }
 
-/// Orders the next fetch, in which the first partitions can take all the room. Those that have caught up keep their place in front of
-/// a backlog while they leave it half of that room.
+/// Orders the next fetch, in which the first partitions can use its whole size limit. Partitions that have caught up stay
+/// before those with a backlog as long as they use at most half of the fetched bytes.
 fn rotate(cursors: &mut [Cursor]) {
     let bytes = |is_behind: bool| -> i64 {
         cursors

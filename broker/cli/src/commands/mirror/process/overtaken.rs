@@ -1,4 +1,5 @@
-//! Handles a source that has deleted records before they were copied. The mirror stops, unless nobody can miss them.
+//! Handles a source that has deleted records before they were copied. The mirror stops, except in its first copy and
+//! in the repartition topics of Kafka Streams.
 
 use std::ops::Range;
 

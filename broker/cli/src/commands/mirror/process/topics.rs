@@ -270,7 +270,7 @@ impl Survey<'_> {
         } else if topic.partitions.len() > source.partitions.len() {
             "has more partitions than at the source"
         } else if !self.process.args.topics.iter().any(|name| **name == *topic.name) {
-            // Whoever has created the topic could read the source's records in it.
+            // The creator of the topic could read the source's records in it.
             return Err(Failure::new(format!(
                 "'{}' exists on the target, and only a pattern selects it",
                 topic.name
