@@ -59,6 +59,10 @@ impl Cache {
         self.latest.lock().clone()
     }
 
+    fn unexpired(&self) -> Option<Arc<Status>> {
+        self.latest().filter(|cached| cached.expires > Instant::now()).map(|cached| cached.status)
+    }
+
     /// Returns the previous status.
     fn start_renewal(&self) -> Option<Arc<Status>> {
         let mut latest = self.latest.lock();
@@ -79,6 +83,16 @@ impl Cache {
     }
 }
 
+/// Starts a renewal, unless the status is current or one is running.
+pub(super) fn prepare_status(state: &HttpState, service: &Arc<Service>) {
+    let cache = &state.page.cache;
+    if let Ok(memory) = Arc::clone(&cache.memory).try_lock_owned()
+        && cache.unexpired().is_none()
+    {
+        tokio::spawn(renew(Arc::clone(&state.page), Arc::clone(service), memory));
+    }
+}
+
 /// The current status, or the previous one if its renewal takes longer than [`WAIT_MAX`].
 pub(super) async fn recent_status(state: &HttpState, service: &Arc<Service>) -> Arc<Status> {
     let current = current_status(state, service);
@@ -95,8 +109,8 @@ pub(super) async fn recent_status(state: &HttpState, service: &Arc<Service>) -> 
 pub(super) async fn current_status(state: &HttpState, service: &Arc<Service>) -> Arc<Status> {
     let cache = &state.page.cache;
     let memory = Arc::clone(&cache.memory).lock_owned().await;
-    if let Some(cached) = cache.latest().filter(|cached| cached.expires > Instant::now()) {
-        return cached.status;
+    if let Some(status) = cache.unexpired() {
+        return status;
     }
 
     // In a task of its own, so that the work continues if this request stops waiting.

@@ -26,11 +26,11 @@ use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::map_response;
-use axum::response::{IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use millrace_client::search::is_pattern;
@@ -86,12 +86,10 @@ struct CachedRecords {
 }
 
 pub(super) fn router() -> Router<HttpState> {
-    let file = |content_type: &'static str, text: &'static str| {
-        get(async move || ([(CONTENT_TYPE, content_type)], text))
-    };
+    let styles = ([(CONTENT_TYPE, "text/css; charset=utf-8")], include_str!("page.css"));
     Router::new()
-        .route("/", file("text/html; charset=utf-8", include_str!("index.html")))
-        .route("/page.css", file("text/css; charset=utf-8", include_str!("page.css")))
+        .route("/", get(get_page))
+        .route("/page.css", get(styles))
         .route("/api/status", get(get_status))
         .layer(map_response(secure))
 }
@@ -174,6 +172,15 @@ pub(super) async fn take_samples(state: HttpState) {
             *records = None;
         }
     }
+}
+
+/// The status is computed while the browser loads the scripts. Probes of load balancers do not ask for HTML, and start nothing.
+async fn get_page(State(state): State<HttpState>, headers: HeaderMap) -> Html<&'static str> {
+    let is_browser = headers.get(ACCEPT).is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+    if let Some(service) = state.service.get().filter(|_| is_browser && !state.needs_login) {
+        cache::prepare_status(&state, service);
+    }
+    Html(include_str!("index.html"))
 }
 
 /// Selects topics and groups.
