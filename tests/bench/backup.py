@@ -156,8 +156,9 @@ def measure_cost(client: load.Client, store: str, count: int, partitions: int, r
         ours, theirs = ([window[key] for window in measured] for measured in windows.values())
         rows.append([title, spread(ours), spread(theirs), spread(ratios(ours, theirs))])
     rows.append(["highest resident memory, MiB", *(f"{mib:.0f}" for mib in memory), f"{memory[0] - memory[1]:+.0f} MiB"])
-    waiting = (spread([100 * window["others_busy"] for window in measured]) for measured in windows.values())
-    return table([*rows, ["the waiting broker, % of a CPU", *waiting, "–"]])
+    # Each broker waits during the windows of the other.
+    waiting = (spread([100 * window["others_busy"] for window in measured]) for measured in reversed(windows.values()))
+    return table([*rows, ["CPU time between its windows, % of a CPU", *waiting, "–"]])
 
 
 def download(urls: list[str]) -> float:

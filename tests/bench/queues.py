@@ -118,7 +118,7 @@ def measure_cpu(clusters: Clusters) -> str:
         costs: Figures = {name: [] for name in clusters.both}
         for name in [*clusters.both] * clusters.arguments.pairs:
             costs[name].append(clusters.window(name, queue)["cpu_us"])
-        rows.append(row(f"{queue.title}: CPU per record, us", costs, 2))
+        rows.append(row(f"{queue.title}: CPU per record, µs", costs, 2))
         for cluster in clusters.both.values():
             clusters.client.call("stop", cluster, queue)
     return comparison("four members, one partition, one broker", rows)
@@ -202,7 +202,7 @@ def main() -> None:
     parser.add_argument("--without-kafka", "--millrace-only", action="store_true", help="measure only Millrace")
     arguments = parser.parse_args()
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    runs = f"{arguments.pairs} pairs and of {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
+    runs = f"{arguments.pairs} pairs and {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
     print(compare.note(runs), f"{compare.kafka_name()}.")
     with contextlib.closing(Client()) as client, Clusters(arguments, client) as clusters:
         run_parts({name: functools.partial(PARTS[name], clusters) for name in arguments.only or PARTS})

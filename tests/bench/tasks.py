@@ -93,7 +93,7 @@ def main() -> None:
             for name, figures in results.items():
                 figures.append(measure(name, arguments.tasks, directory, variables))
                 progress("{}: {:,.0f} enqueued and {:,.0f} run in a second, {:,.0f} µs of CPU".format(name, *figures[-1]))
-    rows = [["queue", "enqueued tasks/s", "tasks/s of one worker", "worker's CPU for a task, µs", "the first worker is faster by"]]
+    rows = [["queue", "enqueued tasks/s", "tasks/s of one worker", "worker's CPU for a task, µs", "the first worker's rate / this one's"]]
     ours = [run for _, run, _ in results[MILLRACE]]
     for name, figures in results.items():
         enqueued, run, cpu = zip(*figures, strict=True)

@@ -281,7 +281,7 @@ def main() -> None:
     parser.add_argument("--ids", type=int, default=100_000, help="of `idle-ids`")
     arguments = parser.parse_args()
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    runs = f"{arguments.pairs} pairs and of {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
+    runs = f"{arguments.pairs} pairs and {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
     print(compare.note(runs), f"{compare.kafka_name()}.")
     with Clusters(arguments) as clusters:
         run_parts({name: functools.partial(PARTS[name], clusters) for name in arguments.only or PARTS})
