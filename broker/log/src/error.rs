@@ -53,7 +53,7 @@ pub enum LogError {
     },
     /// Decompressed records exceed the limit. Kafka has no such limit. MESSAGE_TOO_LARGE, so that producers send smaller
     /// batches.
-    #[error("records of a batch are larger than {0} bytes when decompressed")]
+    #[error("records of a batch are larger when decompressed than the {0} bytes that remain of the limit")]
     DecompressedTooLarge(usize),
     /// An append exceeds `segment.bytes`. RECORD_LIST_TOO_LARGE.
     #[error("an append of {size_bytes} bytes exceeds segment.bytes ({segment_bytes})")]

@@ -12,6 +12,9 @@ use super::{
     NO_TIMESTAMP, RecordRef, RecordsError, TimestampType, compress, decompress,
 };
 
+/// One byte of gzip produces at most this many. The other codecs of this format produce fewer.
+const EXPANSION_MAX: usize = 1032;
+
 /// The format of the first message or batch, or `None` if `records` is too short.
 #[must_use]
 pub fn magic(records: &[u8]) -> Option<i8> {
@@ -57,11 +60,15 @@ impl Converter<'_> {
         }
         self.codec = codec;
         let inner = decompress_wrapper(message, codec, *self.budget_bytes);
-        if matches!(inner, Err(RecordsError::TooLarge { .. })) {
-            *self.budget_bytes = 0;
-        }
+        let used_bytes = match &inner {
+            Ok(inner) => inner.len(),
+            Err(RecordsError::TooLarge { .. }) => usize::MAX,
+            // A decoder that fails does not say how much it has written.
+            Err(_) => message.value.map_or(0, <[u8]>::len).saturating_mul(EXPANSION_MAX),
+        };
+        *self.budget_bytes = self.budget_bytes.saturating_sub(used_bytes);
+
         let inner = inner?;
-        *self.budget_bytes = self.budget_bytes.saturating_sub(inner.len());
         for nested in Messages::new(&inner) {
             let nested = nested?;
             nested.check_crc()?;

@@ -28,15 +28,20 @@ struct Workspace {
 
 /// Memory that is cleared only when it grows.
 #[derive(Default)]
-pub(super) struct Buffer(Vec<u8>);
+pub(super) struct Buffer {
+    memory: Vec<u8>,
+    /// How much of it a decoder has asked for last.
+    lent_bytes: usize,
+}
 
 impl Buffer {
     /// The first `bytes` of the buffer, with any content.
     pub(super) fn first(&mut self, bytes: usize) -> &mut [u8] {
-        if self.0.len() < bytes {
-            self.0 = vec![0; bytes.next_multiple_of(PIECE_BYTES)];
+        if self.memory.len() < bytes {
+            self.memory = vec![0; bytes.next_multiple_of(PIECE_BYTES)];
         }
-        &mut self.0[..bytes]
+        self.lent_bytes = bytes;
+        &mut self.memory[..bytes]
     }
 }
 
@@ -95,9 +100,12 @@ impl<'a> Stream<'a> {
 
     /// Subtracts the decompressed bytes from `budget_bytes`, and leaves the buffers to the next stream.
     pub(in crate::records) fn finish(self, budget_bytes: &mut usize) -> Result<(), RecordsError> {
-        *budget_bytes = budget_bytes.saturating_sub(self.decompressed_bytes);
+        // A decoder that fails does not say how much it has written.
+        let has_failed = matches!(self.error, Some(RecordsError::Decompress { .. }));
+        let wasted_bytes = if has_failed { self.workspace.buffer.lent_bytes } else { 0 };
+        *budget_bytes = budget_bytes.saturating_sub(self.decompressed_bytes + wasted_bytes);
 
-        let is_small = self.workspace.buffer.0.len() <= IDLE_BUFFER_BYTES_MAX
+        let is_small = self.workspace.buffer.memory.len() <= IDLE_BUFFER_BYTES_MAX
             && self.workspace.zstd.as_ref().is_none_or(|context| context.sizeof() <= IDLE_CONTEXT_BYTES_MAX);
         let mut idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner);
         if is_small && idle.len() < IDLE_MAX {
@@ -118,13 +126,14 @@ impl<'a> Stream<'a> {
             }
         }
         if let Some(copy) = &mut self.copy {
-            copy.extend_from_slice(&self.workspace.buffer.0[..self.end]);
+            copy.extend_from_slice(&self.workspace.buffer.memory[..self.end]);
         }
         true
     }
 
     fn decompress_piece(&mut self) -> Result<Option<usize>, RecordsError> {
         let Workspace { buffer, zstd: context } = &mut self.workspace;
+        buffer.lent_bytes = 0;
         let piece_bytes = match &mut self.decoder {
             Decoder::Gzip(decoder) => match decoder.read(buffer.first(PIECE_BYTES)) {
                 Ok(0) if decoder.get_ref().is_empty() => None,
@@ -170,7 +179,7 @@ impl Input for Stream<'_> {
             }
         }
         self.at += 1;
-        Some(self.workspace.buffer.0[self.at - 1])
+        Some(self.workspace.buffer.memory[self.at - 1])
     }
 
     #[inline(always)]
@@ -188,5 +197,24 @@ impl Input for Stream<'_> {
     #[inline(always)]
     fn position(&self) -> usize {
         self.decompressed_bytes - (self.end - self.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_that_fails_at_its_end_counts_against_the_budget() {
+        // The second match has the invalid offset 0.
+        let block = [b"\x1fa\x01\0", &[255; 200][..], b"\0\x10a\0\0\x50bcdef"].concat();
+        let input =
+            [&lz4::compress(b"text").unwrap()[..7], &(block.len() as u32).to_le_bytes(), &block].concat();
+
+        let mut budget_bytes = 100_000;
+        let mut stream = Stream::new(Compression::Lz4, &input, budget_bytes, usize::MAX, None).unwrap();
+        assert_eq!(stream.byte(), None);
+        assert!(matches!(stream.finish(&mut budget_bytes), Err(RecordsError::Decompress { .. })));
+        assert!((40_000..50_000).contains(&budget_bytes), "{budget_bytes}");
     }
 }

@@ -120,6 +120,22 @@ fn sets_share_a_budget() {
     assert_eq!(budget_bytes, 0);
 }
 
+#[test]
+fn a_set_that_fails_at_its_end_counts_against_the_budget() {
+    let mut compressed = compress(Compression::Gzip, None, &vec![0; 600_000]).unwrap();
+    compressed.pop();
+    let (attributes, value) = (Compression::Gzip.bits(), Some(&compressed[..]));
+    let mut set = Vec::new();
+    write_message(
+        &mut set,
+        &MessageFields { offset: 0, magic: 1, attributes, timestamp_ms: 0, key: None, value },
+    );
+
+    let mut budget_bytes = 1_000_000;
+    assert!(matches!(to_batch(&set, &mut budget_bytes), Err(RecordsError::Decompress { .. })));
+    assert!((1..400_000).contains(&budget_bytes), "{budget_bytes}");
+}
+
 fn budget(bytes: usize) -> ConversionBudget {
     ConversionBudget { first_bytes: bytes, rest_bytes: bytes }
 }
