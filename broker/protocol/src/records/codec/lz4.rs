@@ -27,6 +27,9 @@ const END_MARK: [u8; 4] = [0; 4];
 const EXPANSION_MAX: usize = 255;
 /// A block ends with at least this many uncompressed bytes.
 const LAST_LITERALS: usize = 5;
+/// The last match starts at least this many bytes before the end of a decoder's buffer, which holds the largest block.
+const LAST_MATCH_MARGIN: usize = 12;
+const MATCH_BYTES_MIN: usize = 4;
 
 pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordsError> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
@@ -111,9 +114,13 @@ impl<'a> Frame<'a> {
         };
         let content = buffer.first(bytes);
 
-        // liblz4, which most consumers use, relies on this rule of the format. `lz4_flex` does not check it.
+        // liblz4, which most consumers use, relies on these two rules of the format. `lz4_flex` does not check them.
         if !block.ends_with(&content[bytes.saturating_sub(LAST_LITERALS)..]) {
             return Err(invalid("a block does not end with literals"));
+        }
+        let margin_bytes = LAST_MATCH_MARGIN.saturating_sub(self.block_bytes_max - bytes);
+        if length & UNCOMPRESSED == 0 && has_match_within(block, margin_bytes) {
+            return Err(invalid("a match is too close to the end of a block"));
         }
         // Consumers take an empty block for the end of the frame.
         if bytes == 0 && !self.rest.starts_with(&END_MARK) {
@@ -138,6 +145,36 @@ impl<'a> Frame<'a> {
         }
         if self.rest.is_empty() { Ok(()) } else { Err(invalid("bytes after the frame")) }
     }
+}
+
+/// Whether a match starts less than `margin_bytes` before the end of the content. The block has been decompressed, so it is whole.
+fn has_match_within(mut block: &[u8], margin_bytes: usize) -> bool {
+    // Most blocks need not be read again, because their last bytes have no token that announces so few literals.
+    let last_bytes = block.iter().rev().take(margin_bytes.saturating_sub(MATCH_BYTES_MIN));
+    if !last_bytes.zip(0..).any(|(token, literals)| token >> 4 == literals) {
+        return false;
+    }
+
+    let mut match_bytes = margin_bytes;
+    while let Some(token) = block.split_off_first() {
+        let literals = read_length(token >> 4, &mut block);
+        // Two bytes with the offset of a match follow all literals but the last.
+        if block.split_off(..literals + 2).is_none() {
+            return match_bytes + literals < margin_bytes;
+        }
+        match_bytes = MATCH_BYTES_MIN + read_length(token & 0x0f, &mut block);
+    }
+    false
+}
+
+/// Reads a length that starts in four bits of a token. Each part with its largest value is followed by one more byte.
+fn read_length(start: u8, block: &mut &[u8]) -> usize {
+    let (mut length, mut continues) = (usize::from(start), start == 0x0f);
+    while continues && let Some(&byte) = block.split_off_first() {
+        length += usize::from(byte);
+        continues = byte == u8::MAX;
+    }
+    length
 }
 
 fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], RecordsError> {
@@ -202,6 +239,23 @@ mod tests {
         assert_eq!(read(b"\x06\0\0\0\x18a\x01\0\x10b"), Err(invalid("a block does not end with literals")));
         assert_eq!(read(b"\x01\0\0\x80a\0\0\0\x80"), Ok(1));
         assert_eq!(read(b"\0\0\0\x80\x01\0\0\x80a"), Err(invalid("an empty block is not the last one")));
+    }
+
+    #[test]
+    fn the_last_match_of_a_full_block_starts_twelve_bytes_before_its_end() {
+        let read = |block_bytes: usize, last_match_bytes: u8| {
+            // One literal and a long match, the last match, and five literals.
+            let extension = block_bytes - 1 - 19 - usize::from(last_match_bytes) - 5;
+            let last = [(extension % 255) as u8, last_match_bytes - 4, 1, 0];
+            let block = [b"\x1fa\x01\0", &vec![255; extension / 255][..], &last, b"\x50bcdef"].concat();
+            let input =
+                [&compress(b"text").unwrap()[..7], &(block.len() as u32).to_le_bytes(), &block].concat();
+            Frame::new(&input)?.next_block(&mut Buffer::default())
+        };
+        assert_eq!(read(65_536, 7), Ok(Some(65_536)));
+        assert_eq!(read(65_535, 6), Ok(Some(65_535)));
+        assert_eq!(read(65_536, 6), Err(invalid("a match is too close to the end of a block")));
+        assert_eq!(read(65_534, 4), Err(invalid("a match is too close to the end of a block")));
     }
 
     #[test]

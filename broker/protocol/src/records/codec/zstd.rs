@@ -14,6 +14,11 @@ const GUESSED_EXPANSION: usize = 16;
 /// The output starts with at most this capacity, or with 8 times the input.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
+/// The flag of a frame that has no window descriptor.
+const SINGLE_SEGMENT: u8 = 0x20;
+/// The descriptor of 128 MiB, which is the largest window that consumers accept.
+const WINDOW_DESCRIPTOR_MAX: u8 = 0x88;
+
 thread_local! {
     static DECODER: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
     static ENCODER: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
@@ -64,11 +69,13 @@ pub(super) type Context = DCtx<'static>;
 pub(super) struct Frames<'a> {
     input: InBuffer<'a>,
     is_in_frame: bool,
+    declared_bytes: Option<u64>,
+    content_bytes: u64,
 }
 
 impl<'a> Frames<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
-        Self { input: InBuffer::around(input), is_in_frame: false }
+        Self { input: InBuffer::around(input), is_in_frame: false, declared_bytes: None, content_bytes: 0 }
     }
 
     /// Decompresses into `output`. Returns the number of bytes, or `None` after the last frame.
@@ -82,6 +89,7 @@ impl<'a> Frames<'a> {
             if !has_input {
                 return Ok(None);
             }
+            self.start_frame()?;
             // The previous batch may have ended within a frame.
             context.reset(ResetDirective::SessionOnly).map_err(invalid)?;
         }
@@ -91,7 +99,29 @@ impl<'a> Frames<'a> {
         if self.is_in_frame && !has_input && output.pos() == 0 {
             return Err(decompression_error(Compression::Zstd, "incomplete frame"));
         }
+
+        // In a stream, libzstd does not compare the sizes if the last block is empty.
+        self.content_bytes += output.pos() as u64;
+        if !self.is_in_frame && self.declared_bytes.is_some_and(|bytes| bytes != self.content_bytes) {
+            return Err(decompression_error(Compression::Zstd, "wrong size of the content"));
+        }
         Ok(Some(output.pos()))
+    }
+
+    fn start_frame(&mut self) -> Result<(), RecordsError> {
+        let frame = &self.input.src[self.input.pos()..];
+        // libzstd ignores the window of a frame that fits into the output, and Java's consumer has a smaller output.
+        if let Some(&[flags, window, ..]) = frame.strip_prefix(&zstd_safe::MAGICNUMBER.to_le_bytes())
+            && flags & SINGLE_SEGMENT == 0
+            && window > WINDOW_DESCRIPTOR_MAX
+        {
+            return Err(decompression_error(Compression::Zstd, "the window is larger than 128 MiB"));
+        }
+
+        // The decoder reports an invalid header.
+        self.declared_bytes = zstd_safe::get_frame_content_size(frame).ok().flatten();
+        self.content_bytes = 0;
+        Ok(())
     }
 }
 
@@ -108,5 +138,25 @@ mod tests {
         let data = vec![42u8; 3 << 20];
         let streamed = zstd::stream::encode_all(&data[..], 3).unwrap();
         assert_eq!(decompress(&streamed, data.len()).unwrap(), data);
+    }
+
+    /// Reads two equal frames, each of which has a block of four bytes and then an empty block.
+    fn read(window: u8, declared_bytes: u32) -> Result<usize, RecordsError> {
+        let header = [0x28, 0xb5, 0x2f, 0xfd, 0x80, window];
+        let input = [&header[..], &declared_bytes.to_le_bytes(), b"\x20\0\0text\x01\0\0"].concat().repeat(2);
+        let (mut frames, mut context) = (Frames::new(&input), Context::create());
+        std::iter::from_fn(|| frames.next_piece(&mut context, &mut [0; 100]).transpose()).sum()
+    }
+
+    #[test]
+    fn a_frame_must_have_its_declared_size() {
+        assert_eq!(read(0x58, 4), Ok(8));
+        assert!(read(0x58, 100_000).unwrap_err().to_string().contains("wrong size"));
+    }
+
+    #[test]
+    fn the_limit_of_the_window_applies_to_small_frames() {
+        assert_eq!(read(0x88, 4), Ok(8));
+        assert!(read(0x89, 4).unwrap_err().to_string().contains("window"));
     }
 }
