@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use millrace_log::disk::{DirEntry, Disk, DiskFile, FileStat, OpenMode};
 use millrace_runtime::blocking;
 use parking_lot::Mutex;
-use thread_local::ThreadLocal;
 
 use super::pauses::Pauses;
 
@@ -28,16 +27,9 @@ pub(crate) struct WatchedDisk<D> {
 /// The writes in a directory.
 #[derive(Debug, Default)]
 struct PendingWrites {
-    by_thread: ThreadLocal<PendingWrite>,
+    /// The times from which the unfinished ones count. There is at most one for each thread.
+    since: Mutex<Vec<Instant>>,
     pauses: Pauses,
-}
-
-/// The unfinished write of one thread. It has its own cache line, so that writers share no memory.
-#[derive(Debug, Default)]
-#[repr(align(64))]
-struct PendingWrite {
-    /// The time from which the write counts. Only its thread and the watchdog take the lock.
-    since: Mutex<Option<Instant>>,
 }
 
 impl PendingWrites {
@@ -46,15 +38,18 @@ impl PendingWrites {
     }
 
     fn watch_from<T>(&self, since: Instant, write: impl FnOnce() -> T) -> T {
-        let pending = self.by_thread.get_or_default();
-        *pending.since.lock() = Some(since);
+        self.since.lock().push(since);
         let result = write();
-        *pending.since.lock() = None;
+
+        let mut pending = self.since.lock();
+        if let Some(position) = pending.iter().position(|other| *other == since) {
+            pending.swap_remove(position);
+        }
         result
     }
 
     fn oldest(&self) -> Option<Instant> {
-        self.by_thread.iter().filter_map(|pending| *pending.since.lock()).min()
+        self.since.lock().iter().min().copied()
     }
 }
 
