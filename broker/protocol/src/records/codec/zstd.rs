@@ -69,13 +69,11 @@ pub(super) type Context = DCtx<'static>;
 pub(super) struct Frames<'a> {
     input: InBuffer<'a>,
     is_in_frame: bool,
-    declared_bytes: Option<u64>,
-    content_bytes: u64,
 }
 
 impl<'a> Frames<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
-        Self { input: InBuffer::around(input), is_in_frame: false, declared_bytes: None, content_bytes: 0 }
+        Self { input: InBuffer::around(input), is_in_frame: false }
     }
 
     /// Decompresses into `output`. Returns the number of bytes, or `None` after the last frame.
@@ -89,7 +87,7 @@ impl<'a> Frames<'a> {
             if !has_input {
                 return Ok(None);
             }
-            self.start_frame()?;
+            self.check_window()?;
             // The previous batch may have ended within a frame.
             context.reset(ResetDirective::SessionOnly).map_err(invalid)?;
         }
@@ -99,16 +97,10 @@ impl<'a> Frames<'a> {
         if self.is_in_frame && !has_input && output.pos() == 0 {
             return Err(decompression_error(Compression::Zstd, "incomplete frame"));
         }
-
-        // In a stream, libzstd does not compare the sizes if the last block is empty.
-        self.content_bytes += output.pos() as u64;
-        if !self.is_in_frame && self.declared_bytes.is_some_and(|bytes| bytes != self.content_bytes) {
-            return Err(decompression_error(Compression::Zstd, "wrong size of the content"));
-        }
         Ok(Some(output.pos()))
     }
 
-    fn start_frame(&mut self) -> Result<(), RecordsError> {
+    fn check_window(&self) -> Result<(), RecordsError> {
         let frame = &self.input.src[self.input.pos()..];
         // libzstd ignores the window of a frame that fits into the output, and Java's consumer has a smaller output.
         if let Some(&[flags, window, ..]) = frame.strip_prefix(&zstd_safe::MAGICNUMBER.to_le_bytes())
@@ -117,10 +109,6 @@ impl<'a> Frames<'a> {
         {
             return Err(decompression_error(Compression::Zstd, "the window is larger than 128 MiB"));
         }
-
-        // The decoder reports an invalid header.
-        self.declared_bytes = zstd_safe::get_frame_content_size(frame).ok().flatten();
-        self.content_bytes = 0;
         Ok(())
     }
 }
@@ -148,10 +136,11 @@ mod tests {
         std::iter::from_fn(|| frames.next_piece(&mut context, &mut [0; 100]).transpose()).sum()
     }
 
+    /// Before version 1.6, libzstd does not compare the sizes in a stream whose last block is empty.
     #[test]
     fn a_frame_must_have_its_declared_size() {
         assert_eq!(read(0x58, 4), Ok(8));
-        assert!(read(0x58, 100_000).unwrap_err().to_string().contains("wrong size"));
+        assert!(read(0x58, 100_000).unwrap_err().to_string().contains("corruption"));
     }
 
     #[test]
