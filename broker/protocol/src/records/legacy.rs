@@ -5,15 +5,12 @@ use std::borrow::Cow;
 
 use bytes::{Buf, Bytes};
 
-use super::codec::{set_v0_header_checksum, set_v1_header_checksum};
+use super::codec::{Stream, set_v0_header_checksum, set_v1_header_checksum};
 use super::crc::crc32;
 use super::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, LOG_OVERHEAD_BYTES, MAGIC_OFFSET,
-    NO_TIMESTAMP, RecordRef, RecordsError, TimestampType, compress, decompress,
+    NO_TIMESTAMP, RecordRef, RecordsError, TimestampType, compress,
 };
-
-/// One byte of gzip produces at most this many. The other codecs of this format produce fewer.
-const EXPANSION_MAX: usize = 1032;
 
 /// The format of the first message or batch, or `None` if `records` is too short.
 #[must_use]
@@ -59,16 +56,8 @@ impl Converter<'_> {
             return self.push(message, message.timestamp_ms);
         }
         self.codec = codec;
-        let inner = decompress_wrapper(message, codec, *self.budget_bytes);
-        let used_bytes = match &inner {
-            Ok(inner) => inner.len(),
-            Err(RecordsError::TooLarge { .. }) => usize::MAX,
-            // A decoder that fails does not say how much it has written.
-            Err(_) => message.value.map_or(0, <[u8]>::len).saturating_mul(EXPANSION_MAX),
-        };
-        *self.budget_bytes = self.budget_bytes.saturating_sub(used_bytes);
 
-        let inner = inner?;
+        let inner = decompress_wrapper(message, codec, self.budget_bytes)?;
         for nested in Messages::new(&inner) {
             let nested = nested?;
             nested.check_crc()?;
@@ -117,8 +106,8 @@ impl Converter<'_> {
 fn decompress_wrapper(
     message: &Message<'_>,
     codec: Compression,
-    limit_bytes: usize,
-) -> Result<Bytes, RecordsError> {
+    budget_bytes: &mut usize,
+) -> Result<Vec<u8>, RecordsError> {
     if codec == Compression::Zstd {
         return Err(RecordsError::UnsupportedCodec(codec));
     }
@@ -127,7 +116,7 @@ fn decompress_wrapper(
     if codec == Compression::Lz4 && message.magic == 0 {
         set_v1_header_checksum(compressed.to_mut());
     }
-    decompress(codec, &compressed, limit_bytes)
+    Stream::read_all(codec, &compressed, budget_bytes)
 }
 
 /// Start of the checksummed part of a message.

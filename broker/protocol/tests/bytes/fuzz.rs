@@ -147,6 +147,23 @@ fn records() {
     );
 }
 
+/// A request can have a million such messages, and no budget counts the time to clear a buffer for each.
+#[test]
+fn a_small_message_gets_no_buffer_for_the_largest_block_that_it_declares() {
+    let mut set = legacy::from_batches(batch(Compression::Lz4), 0, 0, &mut budget()).unwrap().to_vec();
+    // Declares blocks of 4 MiB. The format v0 ignores the checksum of the frame's header.
+    assert_eq!(set[26..32], *b"\x04\x22\x4d\x18\x60\x40");
+    set[31] = 0x70;
+    let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &set[16..]) as u32;
+    set[12..16].copy_from_slice(&crc.to_be_bytes());
+
+    let peak = crate::allocator::peak_bytes(|| {
+        let batch = legacy::to_batch(&set, &mut { RECORDS_LIMIT_BYTES }).unwrap().unwrap();
+        assert_eq!(batch.header.record_count, 3);
+    });
+    assert!(peak < 1 << 20, "{peak} bytes allocated");
+}
+
 fn batch(compression: Compression) -> Bytes {
     let producer = ProducerState { id: 5, epoch: 1, base_sequence: 9 };
     let mut builder =

@@ -80,7 +80,7 @@ impl<'a> Stream<'a> {
         let decoder = match codec {
             Compression::None => return Err(RecordsError::UnsupportedCodec(codec)),
             Compression::Gzip => Decoder::Gzip(Box::new(GzDecoder::new(input))),
-            Compression::Snappy => Decoder::Snappy(snappy::Blocks::new(input)?),
+            Compression::Snappy => Decoder::Snappy(snappy::Blocks::with_valid_version(input)?),
             Compression::Lz4 => Decoder::Lz4(lz4::Frame::new(input)?),
             Compression::Zstd => Decoder::Zstd(zstd::Frames::new(input)),
         };
@@ -96,6 +96,19 @@ impl<'a> Stream<'a> {
             copy,
             error: None,
         })
+    }
+
+    /// Decompresses all of `input`. The budget shrinks as in [`Stream::finish`].
+    pub(in crate::records) fn read_all(
+        codec: Compression,
+        input: &[u8],
+        budget_bytes: &mut usize,
+    ) -> Result<Vec<u8>, RecordsError> {
+        let mut content = Vec::new();
+        let mut stream = Stream::new(codec, input, *budget_bytes, *budget_bytes, Some(&mut content))?;
+        while stream.advance() {}
+        stream.finish(budget_bytes)?;
+        Ok(content)
     }
 
     /// Subtracts the decompressed bytes from `budget_bytes`, and leaves the buffers to the next stream.

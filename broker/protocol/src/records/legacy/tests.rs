@@ -179,7 +179,7 @@ fn converted_messages_keep_their_offsets() {
     assert_eq!(offsets(&wrapper), [42]);
     let inner = |set: &Bytes| {
         let message = Message::take(&mut &set[..]).unwrap();
-        offsets(&decompress_wrapper(&message, Compression::Gzip, 1 << 20).unwrap())
+        offsets(&decompress_wrapper(&message, Compression::Gzip, &mut { 1 << 20 }).unwrap())
     };
     assert_eq!(inner(&wrapper), [0, 1, 2]);
     assert_eq!(
