@@ -129,6 +129,42 @@ def test_a_reused_sequence_that_may_be_a_retry_is_refused_and_logged(millrace: C
     assert all(part in warning for part in ["shop", "127.0.0.1", "backwards", "restart the producer"]), warning
 
 
+def refusals(millrace: Commands) -> list[str]:
+    return [line for line in millrace.broker.log.read_text().splitlines() if "batch refused" in line]
+
+
+def test_the_log_says_once_why_batches_are_refused(millrace: Commands) -> None:
+    millrace.run("topics create prices -c cleanup.policy=compact")
+    millrace.run("produce prices -z lz4 --key tea", "3")
+    assert refusals(millrace) == []
+
+    for _ in range(2):
+        assert "hint: compacted topics need keys" in millrace.run("produce prices -z lz4", "4", status=1).stderr
+    [warning] = refusals(millrace)
+    assert all(part in warning for part in ["127.0.0.1", "prices", "without key"]), warning
+
+
+def test_the_log_does_not_quote_a_record_that_breaks_its_schema(millrace: Commands) -> None:
+    millrace.register("cards-value", '{"type": "object"}', "json")
+    millrace.run("topics create cards -c value.schema.validation=json")
+    assert "is refused" in millrace.run("produce cards", '"4111 1111"', status=1).stderr
+    [warning] = refusals(millrace)
+    assert "schema" in warning
+    assert "4111 1111" not in warning
+
+
+def test_hints_fit_the_limits_of_decompressed_records(millrace: Commands) -> None:
+    millrace.run("topics create small -c max.decompressed.message.bytes=1000")
+    error = millrace.run("produce small -z gzip", "x" * 2000, status=1).stderr
+    assert "max.decompressed.message.bytes is 1000" in error
+    assert "keys" not in error
+
+    millrace.run("topics create prices -c cleanup.policy=compact")
+    large = "--format whole -X max.request.size=200000000 -X buffer.memory=400000000"
+    error = millrace.run(f"produce prices -z zstd --key tea {large}", "x" * (101 << 20), status=1).stderr
+    assert "max.message.bytes does not raise this limit" in error
+
+
 def crc32c(data: bytes) -> int:
     crc = 0xFFFFFFFF
     for byte in data:

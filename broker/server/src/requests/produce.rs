@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_log::REUSED_SEQUENCE;
-use millrace_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::produce::{PartitionProduceResponse, ProduceRequest, ProduceResponse};
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_service::{Append, Handled, HandlerResult, STRANDED};
 use tokio::time::{Instant, sleep_until};
@@ -55,7 +56,7 @@ fn send_time(services: &Services, result: &ProduceResult, limit: Option<Instant>
 fn finish(services: &Services, context: &RequestContext, mut result: ProduceResult) -> ProduceResult {
     match &mut result {
         HandlerResult::Response(response) => {
-            warn_of_reused_sequence(services, context, response);
+            warn_of_refusals(services, context, response);
             current_leader::add_to_produce(&services.quorum, &services.metadata, context, response);
         }
         HandlerResult::Close(_, reason) if reason == STRANDED => services.turned_away.insert(context),
@@ -64,14 +65,12 @@ fn finish(services: &Services, context: &RequestContext, mut result: ProduceResu
     result
 }
 
-/// Some clients never recover from this error, and do not show its message.
-fn warn_of_reused_sequence(services: &Services, context: &RequestContext, response: &ProduceResponse) {
-    static WARNINGS: RateLimited = RateLimited::new(Duration::from_secs(10));
+/// Clients such as librdkafka do not show why a batch is refused.
+fn warn_of_refusals(services: &Services, context: &RequestContext, response: &ProduceResponse) {
     for topic in &response.responses {
         for partition in &topic.partition_responses {
-            if let Some(reason) = &partition.error_message
-                && reason.ends_with(REUSED_SEQUENCE)
-                && let Some(suppressed) = WARNINGS.admit()
+            if let Some((warnings, reason, advice)) = refusal(partition)
+                && let Some(suppressed) = warnings.admit()
             {
                 let image = services.metadata.load();
                 let name =
@@ -82,10 +81,34 @@ fn warn_of_reused_sequence(services: &Services, context: &RequestContext, respon
                     topic = name,
                     partition = partition.index,
                     suppressed,
-                    "batch refused: {reason}. If its sends keep failing, restart the producer. With KafkaJS, give each message a \
-                     key or a partition, and wait for each send before the next"
+                    "batch refused: {reason}{advice}"
                 );
             }
         }
+    }
+}
+
+/// The rate limit, the reason and the advice of a warning. Errors that healthy producers get, such as that after which they
+/// split a batch, have none.
+fn refusal(partition: &PartitionProduceResponse) -> Option<(&'static RateLimited, &str, &'static str)> {
+    static SEQUENCES: RateLimited = RateLimited::new(Duration::from_secs(10));
+    static RECORDS: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+    let reason = partition.error_message.as_deref()?;
+    match partition.error_code {
+        // The reason can quote the record, which does not belong in the log.
+        ErrorCode::INVALID_RECORD if reason.contains(" is refused: ") => {
+            Some((&RECORDS, "a record does not match the topic's schema", ""))
+        }
+        ErrorCode::INVALID_RECORD | ErrorCode::INVALID_TIMESTAMP | ErrorCode::CORRUPT_MESSAGE => {
+            Some((&RECORDS, reason, ""))
+        }
+        _ if reason.ends_with(REUSED_SEQUENCE) => Some((
+            &SEQUENCES,
+            reason,
+            ". If its sends keep failing, restart the producer. With KafkaJS, give each message a key or a partition, and \
+             wait for each send before the next",
+        )),
+        _ => None,
     }
 }

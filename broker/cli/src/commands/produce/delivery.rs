@@ -74,9 +74,12 @@ pub(crate) fn check_delivery(failed: u64, first_error: Option<&ClientError>) -> 
     let records = units::plural(failed as i64, "record");
     let failure = Failure::with_context(format!("{records} not written"), error.clone());
     Err(match error.code() {
-        // A topic that validates schemas refuses records with the same code.
-        Some(ErrorCode::INVALID_RECORD) if !error.message_text().contains(" is refused: ") => {
+        // Each of these codes has several causes.
+        Some(ErrorCode::INVALID_RECORD) if error.message_text().contains("message without key") => {
             failure.hint("compacted topics need keys: use --key-separator or --key")
+        }
+        Some(ErrorCode::MESSAGE_TOO_LARGE) if error.message_text().contains("when decompressed") => {
+            failure.hint("send smaller records or batches; max.message.bytes does not raise this limit")
         }
         _ => failure,
     })
