@@ -54,16 +54,7 @@ pub(super) struct Block<'a> {
 }
 
 impl<'a> Blocks<'a> {
-    /// Java's consumer refuses a header with a version below 1. Stored batches can have one.
-    pub(super) fn with_valid_version(input: &'a [u8]) -> Result<Self, RecordsError> {
-        let version = input.strip_prefix(MAGIC).and_then(<[u8]>::first_chunk);
-        if version.is_some_and(|&version| i32::from_be_bytes(version) < 1) {
-            return Err(invalid("the version in the header is below 1"));
-        }
-        Self::new(input)
-    }
-
-    fn new(input: &'a [u8]) -> Result<Self, RecordsError> {
+    pub(super) fn new(input: &'a [u8]) -> Result<Self, RecordsError> {
         if !input.starts_with(MAGIC) {
             return Ok(Self::Raw(Some(input)));
         }
@@ -113,17 +104,6 @@ mod tests {
     fn raw_blocks_are_decompressed() {
         let raw = snap::raw::Encoder::new().compress_vec(b"hello hello hello").unwrap();
         assert_eq!(decompress(&raw, 100).unwrap(), b"hello hello hello");
-    }
-
-    #[test]
-    fn version_0_is_read_but_not_accepted() {
-        let mut framed = compress(b"text").unwrap();
-        let accept = |input: &[u8]| super::super::Stream::read_all(Compression::Snappy, input, &mut 100);
-        assert_eq!(accept(&framed).unwrap(), b"text");
-
-        framed[11] = 0;
-        assert_eq!(accept(&framed), Err(invalid("the version in the header is below 1")));
-        assert_eq!(decompress(&framed, 100).unwrap(), b"text");
     }
 
     #[test]

@@ -80,7 +80,7 @@ impl<'a> Stream<'a> {
         let decoder = match codec {
             Compression::None => return Err(RecordsError::UnsupportedCodec(codec)),
             Compression::Gzip => Decoder::Gzip(Box::new(GzDecoder::new(input))),
-            Compression::Snappy => Decoder::Snappy(snappy::Blocks::with_valid_version(input)?),
+            Compression::Snappy => Decoder::Snappy(snappy::Blocks::new(input)?),
             Compression::Lz4 => Decoder::Lz4(lz4::Frame::new(input)?),
             Compression::Zstd => Decoder::Zstd(zstd::Frames::new(input)),
         };
