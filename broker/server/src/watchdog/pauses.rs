@@ -154,14 +154,23 @@ mod tests {
 
     #[test]
     fn only_a_slow_write_that_has_slept_moves_tasks() {
-        let (pauses, started) = (Pauses::default(), Instant::now());
-        // Each write starts at `started`, so it is slow without a sleep of its own, as if it had lost its CPU.
-        for _ in 0..3 {
-            before_sleep();
-            std::thread::sleep(SLOW);
-            pauses.measure(started, |_| ());
-            assert!(!pauses.moving.take_write(started));
-        }
+        let started = Instant::now();
+        // Each write starts at `started`, so it is slow without a sleep of its own, as if it had lost its CPU. On a busy
+        // machine the kernel can still put the thread to sleep, for example at a page fault. Such a round shows nothing.
+        let undisturbed = (0..100).find_map(|_| {
+            let pauses = Pauses::default();
+            let has_slept = (0..3).any(|_| {
+                before_sleep();
+                std::thread::sleep(SLOW);
+                let before = sleeps();
+                pauses.measure(started, |_| ());
+                sleeps() != before
+            });
+            (!has_slept).then_some(pauses)
+        });
+        let pauses = undisturbed.expect("the thread has slept in each round");
+        assert!(!pauses.moving.take_write(started));
+
         pauses.measure(started, |_| std::thread::sleep(SLOW));
         assert!(pauses.moving.take_write(started));
     }
