@@ -297,6 +297,18 @@ async fn latest_follows_restores_and_refuses_to_guess() {
     assert!(Backup::find(&inside, LATEST).await.unwrap_err().reason.contains("remove the last part"));
 }
 
+#[tokio::test]
+async fn latest_follows_a_restore_of_the_last_point_whose_clock_was_ahead() {
+    let bucket = SimStore::new(1);
+    write_cluster(&bucket, "a-00000001", 10..19, None);
+    write_cluster(&bucket, "b-00000002", 15..40, Some("a-00000001"));
+    assert_eq!(Backup::find(&bucket.store(), LATEST).await.unwrap().unwrap().name, "b-00000002");
+
+    // The first cluster has taken a second point.
+    write_cluster(&bucket, "a-00000001", 10..20, None);
+    assert!(Backup::find(&bucket.store(), LATEST).await.unwrap_err().reason.contains("several backups"));
+}
+
 #[test]
 fn only_whole_verified_batches_in_order_become_an_object() {
     let batches = object(0..4, b"value").records().to_vec();
