@@ -186,10 +186,10 @@ impl Backup {
     /// Whether this backup's cluster has replaced that of `earlier`. If that cluster went on, this one is only a copy.
     fn continues(&self, earlier: &Self) -> bool {
         let Some(newest) = earlier.cluster.newest else { return false };
-        // The restored point is never later than the restore, even if a clock that was ahead gave it a later time.
-        let is_restored =
+        // A point was taken before it was restored, even if a clock that was ahead gave it a later time.
+        let has_newest_point =
             self.cluster.restored_from.as_ref().is_some_and(|origin| origin.point == newest.number);
-        self.is_restored_from(earlier) && (is_restored || newest.time_ms <= self.cluster.created_ms)
+        self.is_restored_from(earlier) && (has_newest_point || newest.time_ms <= self.cluster.created_ms)
     }
 
     fn is_restored_from(&self, earlier: &Self) -> bool {

@@ -88,8 +88,8 @@ fn warn_of_refusals(services: &Services, context: &RequestContext, response: &Pr
     }
 }
 
-/// The rate limit, the reason and the advice of a warning. Errors that healthy producers get, such as that after which they
-/// split a batch, have none.
+/// The rate limit, the reason and the advice of a warning. There is no warning for errors that healthy producers get, such
+/// as `MESSAGE_TOO_LARGE`, after which they split the batch.
 fn refusal(partition: &PartitionProduceResponse) -> Option<(&'static RateLimited, &str, &'static str)> {
     static SEQUENCES: RateLimited = RateLimited::new(Duration::from_secs(10));
     static RECORDS: RateLimited = RateLimited::new(Duration::from_secs(10));
