@@ -17,6 +17,7 @@ from records.support import Commands
 from .sources import KINDS, Source
 from .support import (
     StartMirror,
+    attempt,
     delete_records,
     offsets,
     read,
@@ -127,7 +128,9 @@ def test_a_topic_that_is_created_again_stops(kafka: Source, login: Commands, tar
 
     with frozen(mirror):
         delete_topic(source, topic)
-        create(source, topic, word="next")
+        # With ZooKeeper, the name stays reserved for a moment after the topic is gone.
+        until("the topic is created again", lambda: attempt(source, f"topics create {topic} --partitions 1").returncode == 0)
+        write(source, topic, 120, "next")
         write(source, topic, 30, "last")
         if process == "killed":
             os.kill(mirror.pid, signal.SIGKILL)
