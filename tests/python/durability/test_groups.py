@@ -472,6 +472,8 @@ def test_joining_members_do_not_count_for_a_dropped_topic(tmp_path: Path) -> Non
         brokers.write("dropped", 0, "unread", 1)
         brokers.run("config set group moved consumer.patience.ms=1")
         brokers.run("groups reset moved --topic dropped --to earliest --yes")
+        # The coordinator's replica gets the high watermark with its next fetch.
+        until("the record waits", lambda: brokers.group("moved")["why"] == "No consumer is running", DEADLINE_S, 0.3)
         brokers.run("topics create current")
         brokers.consumer("moved", "current", "read")
         until("the member joins", lambda: brokers.group("moved")["state"] == "PreparingRebalance", DEADLINE_S, 0.3)
@@ -575,10 +577,10 @@ def test_the_commands_name_the_losses_of_a_group_that_has_never_had_a_member(bro
 
 @pytest.mark.long
 def test_the_commands_fail_while_a_lag_is_unknown(brokers: Brokers) -> None:
-    brokers.run("topics create partial --partitions 3 --replicas 1")
-    brokers.run("groups reset partial --topic partial --to earliest --yes")
-    brokers.brokers[(brokers.group("partial")["coordinator"] + 1) % 3].kill()
-    commands = ["groups describe partial", "groups list partial"]
+    brokers.run("topics create offline --partitions 3 --replicas 1")
+    brokers.run("groups reset offline --topic offline --to earliest --yes")
+    brokers.brokers[(brokers.group("offline")["coordinator"] + 1) % 3].kill()
+    commands = ["groups describe offline", "groups list offline"]
     for command in commands:
         done = brokers.run(command, check=False)
         assert done.returncode == 1 and "Empty" in done.stdout, done
