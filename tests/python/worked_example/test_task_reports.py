@@ -4,6 +4,7 @@
 
 import gzip
 import json
+import re
 import socket
 import threading
 import urllib.request
@@ -105,7 +106,11 @@ hang.enqueue("hang"); hang_async.enqueue("async"); stubborn.enqueue()
         shop.run("millrace_sweep")
 
     events = receiver.events()
-    names = Counter(event.get("transaction", "").rpartition(".")[2] for event in events)
+    # Another task can crash a shared process just after a report. The job then runs, and fails, once more.
+    restarted = set(map(int, re.findall(r"job (\d+) of \S+ starts again", worker.log.read_text())))
+    offset = lambda event: event["contexts"].get("job", {}).get("offset")
+    failures = {offset(event) if offset(event) in restarted else event["event_id"]: event for event in events}
+    names = Counter(event.get("transaction", "").rpartition(".")[2] for event in failures.values())
     assert names == {"misbehave": 2, "broken": 2, "hang": 1, "hang_async": 1, "stubborn": 1, "removed": 1}
     for event in events:
         assert event["tags"] == {"shop": "Zürich", "task": event["transaction"]}
