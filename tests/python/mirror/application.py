@@ -111,6 +111,7 @@ def billing(reset: str) -> None:
             producer.produce("invoices", prefix + order.value(), order.key(), partition=order.partition())
         ends = {order.partition(): order.offset() + 1 for order in orders}
         positions = [TopicPartition("orders", partition, end) for partition, end in ends.items()]
+        # If the group's coordinator has just been killed, this can hang: https://github.com/confluentinc/librdkafka/issues/5511
         retrying(partial(producer.send_offsets_to_transaction, positions, consumer.consumer_group_metadata()))
         producer.flush()
 
