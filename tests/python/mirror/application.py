@@ -10,6 +10,7 @@ import struct
 import sys
 import threading
 import time
+from concurrent.futures import Future
 from functools import partial
 
 import fastavro
@@ -22,11 +23,12 @@ from confluent_kafka import (
     TopicPartition,
 )
 
-from soak.programs.librdkafka import retrying, tolerate, tolerate_failed_transaction
+from soak.programs.librdkafka import log, retrying, tolerate, tolerate_failed_transaction
 
 CONNECTION = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
 PARTITIONS = 3
 RECORDS_PER_S = 300
+HANG_S = 30
 stopping = threading.Event()
 
 
@@ -98,10 +100,29 @@ def reader(group: str, topic: str, reset: str, registry: str = "") -> None:
     consumer.close()
 
 
-def billing(reset: str) -> None:
-    """Writes exactly one invoice for each order. Each third transaction is aborted after its records and offsets are stored."""
+def send_offsets(producer: Producer, positions: list[TopicPartition], consumer: Consumer) -> None:
+    """Raises TimeoutError if librdkafka waits for a killed coordinator forever: https://github.com/confluentinc/librdkafka/issues/5511."""
+    sent: Future[None] = Future()
+
+    def send() -> None:
+        try:
+            sent.set_result(retrying(partial(producer.send_offsets_to_transaction, positions, consumer.consumer_group_metadata())))
+        except KafkaException as exception:
+            sent.set_exception(exception)
+
+    threading.Thread(target=send, daemon=True).start()
+    sent.result(HANG_S)
+
+
+def start_billing_producer() -> Producer:
     producer = Producer({**CONNECTION, "transactional.id": "billing", "compression.type": "zstd"})
     retrying(producer.init_transactions)
+    return producer
+
+
+def billing(reset: str) -> None:
+    """Writes exactly one invoice for each order. Each third transaction is aborted after its records and offsets are stored."""
+    producer = start_billing_producer()
     attempts = itertools.count()
     orders: list[Message] = []
 
@@ -111,8 +132,7 @@ def billing(reset: str) -> None:
             producer.produce("invoices", prefix + order.value(), order.key(), partition=order.partition())
         ends = {order.partition(): order.offset() + 1 for order in orders}
         positions = [TopicPartition("orders", partition, end) for partition, end in ends.items()]
-        # If the group's coordinator has just been killed, this can hang: https://github.com/confluentinc/librdkafka/issues/5511
-        retrying(partial(producer.send_offsets_to_transaction, positions, consumer.consumer_group_metadata()))
+        send_offsets(producer, positions, consumer)
         producer.flush()
 
     # After a failed transaction, a new consumer continues at the committed offsets.
@@ -134,6 +154,9 @@ def billing(reset: str) -> None:
         except KafkaException as exception:
             tolerate_failed_transaction(exception)
             retrying(producer.abort_transaction)
+        except TimeoutError:
+            log("send_offsets_to_transaction hangs, so a new producer aborts its transaction")
+            producer = start_billing_producer()
         consumer.close()
 
 
