@@ -23,7 +23,12 @@ from confluent_kafka import (
     TopicPartition,
 )
 
-from soak.programs.librdkafka import log, retrying, tolerate, tolerate_failed_transaction
+from soak.programs.librdkafka import (
+    log,
+    retrying,
+    tolerate,
+    tolerate_failed_transaction,
+)
 
 CONNECTION = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
 PARTITIONS = 3
