@@ -70,10 +70,15 @@ def test_the_demo_builds_its_image_and_runs_on_kind(user: User, node_image: str,
     assert user.run('kind get clusters; ls "$DEMO_STATE"') == "" and listening(DEMO_PORT) == set()
 
 
-def without_times(table: str) -> list[list[str]]:
-    """The cells that `kubectl get millrace` prints, except for ages and the seconds of lag."""
-    rows = [line.split()[:-1] for line in table.splitlines() if line]
-    return [row[:5] + row[6:] if row[0].startswith("consumergroup.") else row for row in rows]
+def without_times(tables: str) -> list[tuple[str, str]]:
+    """The cells that `kubectl get millrace` prints, each with its heading. Ages and the seconds of lag are blank."""
+    cells = []
+    for table in tables.strip().split("\n\n"):
+        headings, *rows = (line.split() for line in table.splitlines())
+        for row in rows:
+            assert len(row) == len(headings), f"a cell is empty:\n{table}"
+            cells += zip(headings, row, strict=True)
+    return [(heading, "" if heading in ("AGE", "SECONDS") else cell) for heading, cell in cells]
 
 
 @pytest.mark.usefixtures("kind")
