@@ -222,3 +222,37 @@ def test_commands_name_a_stored_malformed_batch_and_the_way_past_it(millrace: Co
 
     millrace.run("topics trim old:0 --before 2 --yes")
     assert count_with_librdkafka(millrace, "old") == 1
+
+
+def compress_into_one_zstd_block(segment: Path, window_bits: int) -> None:
+    """Puts the records of the segment's only batch into a frame with this window and one raw block."""
+    data = bytearray(segment.read_bytes())
+    last_raw_block = (len(data) - 61) << 3 | 1
+    data[61:61] = b"\x28\xb5\x2f\xfd\0" + bytes([(window_bits - 10) << 3]) + last_raw_block.to_bytes(3, "little")
+    data[22] |= 4
+    struct.pack_into(">i", data, 8, len(data) - 12)
+    struct.pack_into(">I", data, 17, crc32c(data[21:]))
+    segment.write_bytes(data)
+
+
+def test_a_stored_zstd_block_beyond_its_window_is_kept_and_named(millrace: Commands) -> None:
+    """The format forbids such a block, but 4689ac53 could store and read it."""
+    value = "x" * 1500
+    segments = {topic: millrace.broker.data / f"{topic}-0" / f"{0:020}.log" for topic in ["within", "beyond"]}
+    for topic in segments:
+        millrace.run(f"topics create {topic} --partitions 1 --config compression.type=uncompressed")
+        millrace.run(f"produce {topic}", value)
+
+    millrace.broker.kill()
+    compress_into_one_zstd_block(segments["within"], window_bits=11)
+    compress_into_one_zstd_block(segments["beyond"], window_bits=10)
+    stored = segments["beyond"].read_bytes()
+    millrace.broker.start()
+    millrace.run("produce beyond", "after")
+
+    assert values(millrace, "within") == [value]
+    assert "the batch at offsets 0 to 0 cannot be read" in millrace.error("consume beyond --to latest")
+    assert values(millrace, "beyond:0 --from 1") == ["after"]
+    assert segments["beyond"].read_bytes().startswith(stored)
+    # This consumer has an older libzstd, as the applications that have read the batch so far.
+    assert count_with_librdkafka(millrace, "beyond") == 2
