@@ -165,6 +165,27 @@ def test_hints_fit_the_limits_of_decompressed_records(millrace: Commands) -> Non
     assert "max.message.bytes does not raise this limit" in error
 
 
+def test_a_queue_refuses_a_batch_that_it_could_not_deliver(millrace: Commands) -> None:
+    millrace.run("queues create jobs --partitions 1")
+    millrace.run("topics create plain --partitions 1")
+    millrace.broker.kill()
+    api = Api([free_port()])
+    millrace.broker.overrides["http.api.listen"] = f"127.0.0.1:{api.ports[0]}"
+    millrace.broker.start()
+
+    # The producer splits the refused batch.
+    one_batch = "-z zstd -X batch.size=200000000 -X linger.ms=60000 -X max.request.size=200000000 -X buffer.memory=400000000"
+    value = "x" * (1 << 20)
+    millrace.run(f"produce jobs {one_batch}", f"{value}\n" * 101)
+    jobs = []
+    while len(jobs) < 101:
+        jobs += until("jobs arrive", lambda: api.ok("/queues/jobs/receive", {"topic": "jobs", "max": 10, "waitMs": 5000})["records"], 60)
+    assert [(job["offset"], job["value"] == value) for job in jobs] == [(offset, True) for offset in range(101)]
+
+    assert "send smaller records or batches" in millrace.run(f"produce jobs --format whole {one_batch}", value * 101, status=1).stderr
+    millrace.run(f"produce plain --format whole {one_batch}", value * 101)
+
+
 def crc32c(data: bytes) -> int:
     crc = 0xFFFFFFFF
     for byte in data:

@@ -123,6 +123,23 @@ fn huge_batches_need_little_memory_and_are_overtaken_by_large_ones() {
     assert!(most_kib < before_kib + 50 * 1024, "{before_kib} KiB before, {most_kib} KiB at most");
 }
 
+#[test]
+fn the_limit_of_a_queue_applies_to_each_batch_of_a_request() {
+    let broker = Millrace::start(&[]);
+    broker.create_topic("jobs", &[("retention.queue", "workers")]);
+    let entries = [60, 101, 60, 60].map(|mebibytes| PartitionProduceData {
+        index: 0,
+        records: Some(keyed(Compression::Zstd, None, mebibytes * MIB)),
+    });
+    let mut request = produce_request("jobs", 0, 1, None);
+    request.topic_data[0].partition_data = entries.into();
+
+    let response = broker.connect().request(&request, PRODUCE_VERSION).responses.remove(0);
+    let codes: Vec<_> = response.partition_responses.iter().map(|partition| partition.error_code).collect();
+    // The last batch exceeds the limit of the request, toward which the refused one counts.
+    assert_eq!(codes, [ErrorCode::NONE, ErrorCode::MESSAGE_TOO_LARGE].repeat(2));
+}
+
 /// ListOffsets by timestamp decompresses the batch that contains the offset.
 #[test]
 fn offset_lookups_by_timestamp_do_not_block_other_clients() {

@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_log::{DecompressionBudget, LogError};
+use millrace_metadata::config::BacklogConfig;
+use millrace_metadata::image::ResourceType;
 use millrace_protocol::records::legacy;
 use millrace_runtime::blocking::CpuPool;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{PartitionAppend, Records, TopicAppends};
+use crate::metadata::MetadataView;
 use crate::principal::{ConnectionState, TURN_BYTES_MAX};
 
 /// The decompressed bytes of a request in each of the [`Pools`].
@@ -85,6 +88,7 @@ pub(super) fn start(topics: &mut [TopicAppends], pools: &Pools, connection: &Con
 pub(super) async fn finish(
     mut topics: Vec<TopicAppends>,
     pools: &Pools,
+    metadata: &MetadataView,
     held_bytes_max: usize,
 ) -> Vec<TopicAppends> {
     for (pool, bytes_max, is_last) in
@@ -93,18 +97,34 @@ pub(super) async fn finish(
         if remaining(&mut topics).next().is_none() {
             break;
         }
+
+        let metadata = metadata.clone();
         let work = move || {
             let mut budget = DecompressionBudget::new(bytes_max, bytes_max.min(held_bytes_max));
             for append in remaining(&mut topics) {
+                // A queue holds a whole batch in memory to deliver a job over HTTP, or to copy it into a dead letter. It would
+                // lose the jobs of a larger batch.
+                let batch_bytes_max =
+                    if is_for_queue(append, &metadata) { held_bytes_max } else { bytes_max };
+                let reserved_bytes = budget.total_bytes.saturating_sub(batch_bytes_max);
+
+                budget.total_bytes -= reserved_bytes;
                 if !validate(append, &mut budget, None, is_last) {
                     break;
                 }
+                budget.total_bytes += reserved_bytes;
             }
             topics
         };
         topics = pool.run(work).await;
     }
     topics
+}
+
+/// Whether the topic has `retention.queue`.
+fn is_for_queue(append: &PartitionAppend, metadata: &MetadataView) -> bool {
+    let Ok((partition, _)) = &append.input else { return false };
+    BacklogConfig::of(metadata.load().configs.of(ResourceType::Topic, partition.topic())).queue.is_some()
 }
 
 /// The batches that must be validated before their append. The append itself reads uncompressed records, unless a check of

@@ -204,9 +204,10 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
         let pipelined = verification.is_none() && principal.connection.turn.is_obeyed();
         let schemas = needs_check.then(|| Arc::clone(schemas));
         let (cpu_pool, pools) = (cpu_pool.clone(), pools.clone());
+        let metadata = metadata.clone();
         let connection = Arc::clone(&principal.connection);
         let append = async move {
-            topics = decompression::finish(topics, &pools, decompressed_bytes_max).await;
+            topics = decompression::finish(topics, &pools, &metadata, decompressed_bytes_max).await;
             if let Some(schemas) = schemas {
                 topics =
                     Box::pin(validation::finish(&schemas, &cpu_pool, topics, decompressed_bytes_max)).await;
