@@ -192,8 +192,9 @@ def test_a_thousand_groups(kafka, operator, audit):
     writes = sum(count for what, count in audit.writes(mark, USER).items() if "consumergroups/status" in what)
     took = time.monotonic() - began
     print(f"{writes} status writes for {GROUPS} groups in {took:.0f} s")
-    # Three writes of a group cannot wait: the start of its reset, the end, and its first lag above 0 seconds.
-    assert writes <= 3 * GROUPS + REFRESHES_PER_S * (took + ROUND_S)
+    # Five writes of a group cannot wait: the start of its reset, the end, its first lag above 0 seconds, and the verdicts
+    # not-measured and no-members.
+    assert writes <= 5 * GROUPS + REFRESHES_PER_S * (took + ROUND_S)
     assert peak_bytes(operator) < RESIDENT_BYTES_MAX
     kafka.kubectl("delete consumergroups --all --wait=false", deadline_s=150)
     until("all groups are deleted", lambda: not kafka.all("consumergroups"), 60, interval_s=0.5)
