@@ -177,10 +177,14 @@ def test_a_queue_refuses_a_batch_that_it_could_not_deliver(millrace: Commands) -
     one_batch = "-z zstd -X batch.size=200000000 -X linger.ms=60000 -X max.request.size=200000000 -X buffer.memory=400000000"
     value = "x" * (1 << 20)
     millrace.run(f"produce jobs {one_batch}", f"{value}\n" * 101)
-    jobs = []
-    while len(jobs) < 101:
-        jobs += until("jobs arrive", lambda: api.ok("/queues/jobs/receive", {"topic": "jobs", "max": 10, "waitMs": 5000})["records"], 60)
-    assert [(job["offset"], job["value"] == value) for job in jobs] == [(offset, True) for offset in range(101)]
+
+    # One request spans both halves, which exceed its limit together. Its later jobs return when their locks have expired.
+    received = []
+    while len(received) < 101:
+        jobs = until("jobs arrive", lambda: api.ok("/queues/jobs/receive", {"topic": "jobs", "max": 7, "waitMs": 5000})["records"], 120)
+        api.ok("/queues/jobs/acknowledge", {"accept": [job["receipt"] for job in jobs]})
+        received += [(job["offset"], job["value"] == value) for job in jobs]
+    assert sorted(received) == [(offset, True) for offset in range(101)]
 
     assert "send smaller records or batches" in millrace.run(f"produce jobs --format whole {one_batch}", value * 101, status=1).stderr
     millrace.run(f"produce plain --format whole {one_batch}", value * 101)
