@@ -88,6 +88,7 @@ def test_the_readme_works_on_four_nodes_of_which_one_is_drained_and_one_stopped(
     printed = user.run(INSTALL)
     assert "600" in printed.splitlines(), printed
     assert without_times(printed[printed.index("NAME   ") :]) == without_times(LISTED)
+    user.run("kubectl wait --for=jsonpath='{.status.verdict}'=no-members consumergroup/billing --timeout=5m")
 
     disturb_nodes_under_load(user)
 
