@@ -4,6 +4,9 @@ CARGO ?= cargo
 # Cargo.toml describes the profiles: quick, release and dist. Only the command line selects one, because other programs
 # use an environment variable with this name.
 PROFILE = release
+# PGO=1 adds profile-guided optimisation, for which the program is built twice.
+PGO =
+WITH_PGO = $(if $(filter-out 0,$(PGO)),.ci/with-pgo $(PROFILE))
 BIN = target/$(PROFILE)/millrace
 PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
@@ -38,8 +41,8 @@ demo-down: ## remove the demo
 	@charts/demo/demo down $(DEMO_CLUSTER_FLAGS)
 
 # Both targets name both packages, so that the dependencies have the same features and are compiled once.
-CARGO_BUILD = .ci/with-huge-pages $(CARGO) build --profile $(PROFILE) --locked --package millrace --package millrace-operator
-broker: ## build target/release/millrace (PROFILE=quick builds sooner, PROFILE=dist adds link-time optimisation)
+CARGO_BUILD = $(WITH_PGO) .ci/with-huge-pages $(CARGO) build --profile $(PROFILE) --locked --package millrace --package millrace-operator
+broker: ## build target/release/millrace (PROFILE=quick builds sooner, PROFILE=dist PGO=1 is the published build)
 	@.ci/dependencies restore
 	$(CARGO_BUILD) --bin millrace
 	@.ci/dependencies save
@@ -76,7 +79,7 @@ wheel: ## build the Python package with the broker and fixtures for pytest in ta
 
 image: ## build the container image target/image/millrace.tar with Debian's tools, without Docker
 	@.ci/image --check
-	@$(MAKE) --no-print-directory build PROFILE=$(PROFILE)
+	@$(MAKE) --no-print-directory build PROFILE=$(PROFILE) PGO=$(PGO)
 	.ci/image --release "$${MILLRACE_IMAGE_BINARIES:-target/$(PROFILE)}"
 
 manual: ## build the manual as a site with search in target/manual
@@ -255,11 +258,11 @@ fix: ## format the code and apply clippy's suggestions
 	$(CARGO) fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-bench: PROFILE = dist
+bench bench-kube: PROFILE = dist
+bench bench-kube: PGO = $(if $(filter dist,$(PROFILE)),1)
 bench: broker ## run the benchmarks, and compare with Apache Kafka and MariaDB
 	MILLRACE_BIN=$${MILLRACE_BIN:-$(BIN)} tests/bin/bench
 
-bench-kube: PROFILE = dist
 bench-kube: setup image ## measure three brokers on Kubernetes: with 10,000 partitions, and idle
 	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_scale.py
 	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_idle.py

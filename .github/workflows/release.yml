@@ -75,9 +75,10 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: .ci/prepare-release "$TAG" "$GITHUB_REPOSITORY"
-      - name: Install Python for the image and the wheel
+      - name: Install Python for the training, the image and the wheel
         run: apt-get update && apt-get install -y --no-install-recommends python3-venv
-      - run: make image PROFILE=dist
+      - run: rustup component add llvm-tools
+      - run: make image PROFILE=dist PGO=1
       - run: |
           make archive PROFILE=dist DIST=dist
           gzip < target/image/millrace.tar > "dist/image-${{ matrix.arch }}.tar.gz"
