@@ -70,6 +70,6 @@ CASES = {
     "three-paced": Case("produce: three brokers, 10,000/s", Job(produce=30_000, rate=10_000), 60, nodes=3),
     "three-tls-lz4": Case("produce: three brokers, TLS, lz4", Job(produce=128_000, settings={"compression.type": "lz4"}, is_tls=True), 90, nodes=3),
     "secured": secured("secured cluster", 128_000, target=0.25),
-    "secured-paced": secured("secured cluster, 10,000/s", 30_000, target=0.38, rate=10_000),
+    "secured-paced": secured("secured cluster, 10,000/s", 30_000, target=0.3, rate=10_000),
 }
 BUSY_DISK = "busy-disk"

@@ -8,7 +8,7 @@ $MILLRACE_BIN replaces target/release/millrace, and $MILLRACE_BARE_LOOP names a 
 
 import argparse
 import contextlib
-import datetime
+import hashlib
 import json
 import os
 import resource
@@ -78,7 +78,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=NAMES, metavar="CASE", action="append", help=f"can be repeated: {', '.join(NAMES)}")
     parser.add_argument("--saved", action="store_true", help="measure nothing, and print the saved results")
-    parser.add_argument("--write-docs", action="store_true", help="replace the rows of these cases in the manual")
+    parser.add_argument("--write-docs", action="store_true", help="replace the tables in the manual with the saved results")
     parser.add_argument("--charts", type=Path, metavar="DIRECTORY", help="where to draw the charts (default: beside the results)")
     parser.add_argument("--pairs", type=int, help="of measured windows (default: 5, or 3 if the time for a case is over)")
     parser.add_argument("--warm-up", type=float, default=1, metavar="FACTOR", help="multiplies the longest time that Kafka is warmed")
@@ -111,9 +111,9 @@ def main() -> None:
                 signal.signal(number, signal.default_int_handler)
         resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
         os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-        # Cases are measured separately, and the date ties each row of the manual to its machine.
-        note = f"Measured on {datetime.date.today()}, alternating windows: {compare.machine()}."
-        setting = {"note": note, "kafka": compare.kafka_name()}
+        # Cases are measured separately, and the manual shows only those of one setting.
+        program = hashlib.sha256(compare.MILLRACE.read_bytes()).hexdigest()
+        setting = {"note": compare.note("alternating windows"), "kafka": compare.kafka_name(), "program": program}
         with contextlib.closing(run(names, arguments)) as results:
             for name, result in results:
                 (directory / f"{name}.json").write_text(json.dumps(setting | result, indent=1))
@@ -127,7 +127,7 @@ def main() -> None:
 
     measured = {name: result for name, result in saved.items() if name in names and "error" not in result}
     if arguments.write_docs:
-        records_page.update(measured)
+        records_page.update(saved)
     if failed := [name for name in names if "error" in saved.get(name, {})]:
         raise SystemExit(f"failed: {', '.join(failed)}")
     if large := [name for name, result in measured.items() if records_report.exceeds_memory(name, result)]:

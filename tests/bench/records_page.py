@@ -1,23 +1,19 @@
-"""Writes results of records.py to the manual. A row stays until its case is measured again, and shows its date if the dates differ."""
+"""Writes results of records.py to the manual."""
 
-import re
 import statistics
 import subprocess
-from pathlib import Path
 
 import charts
 import compare
-from cases import BUSY_DISK, CASES
+from cases import CASES
 from contenders import BARE, KAFKA, MILLRACE
-from records_report import Results, is_steady, legend, median, values
+from records_report import Results, is_steady, legend, marked, median, values
 from report import ratios, spread, table
 
 PAGE = compare.ROOT / "broker/docs/performance.md"
-INTERNALS_PAGE = compare.ROOT / "broker/docs/internals/performance.md"
-# The cases that help a user decide. The others are on the page of the internals.
-FOR_USERS = ["secured", "secured-paced", "baseline", "lz4", "zstd", "gzip", "snappy", "cached"]
+# The cases that help a user decide.
+PUBLISHED = ["secured", "secured-paced", "baseline", "lz4", "zstd", "gzip", "snappy", "cached"]
 BOTH = [MILLRACE, KAFKA]
-ORDER = [*sorted(CASES, key=lambda name: not CASES[name].is_secured), BUSY_DISK]
 
 
 def cpu(_name: str, result: dict) -> list[str]:
@@ -33,7 +29,7 @@ def latency(_name: str, result: dict) -> list[str]:
 
 
 def memory(name: str, result: dict) -> list[str]:
-    return [f"{result['resident_mib'][contender]:,.0f}" for contender in BOTH] if name in ["secured", "baseline", "zstd", "partitions"] else []
+    return [f"{result['resident_mib'][contender]:,.0f}" for contender in BOTH] if name in ["secured", "baseline", "zstd"] else []
 
 
 TABLES = {
@@ -43,44 +39,26 @@ TABLES = {
 }
 
 
-def date(note: str) -> str:
-    return re.findall(r"\d{4}-\d\d-\d\d", note)[0]
+def label(name: str, result: dict) -> str:
+    return f"`{name}`" + ("" if is_steady(result) else " (not steady)")
 
 
-def draw(rows: dict[str, list[str]]) -> None:
-    """A cell has a median and a range, which is all that a bar needs."""
-    groups = {}
-    for name, (label, *cells) in rows.items():
-        title = (CASES[name].title if name in CASES else "busy disk") + ("" if label.endswith("`") else " *")
-        groups[title] = {contender: [*map(float, re.findall(r"[\d.]+", cell.replace(",", "")))] for contender, cell in zip(BOTH, cells, strict=False)}
-    PAGE.with_name("performance-cpu.svg").write_text(charts.bars(f"CPU time per record{legend(groups)}", "µs", groups))
+def update(saved: Results) -> None:
+    """Replaces the tables and the chart, or fails if they would be incomplete or would mix programs or machines."""
+    if missing := [name for name in PUBLISHED if "windows" not in saved.get(name, {})]:
+        raise SystemExit(f"the manual also needs these cases: {', '.join(missing)}")
+    results = {name: saved[name] for name in PUBLISHED}
+    settings = {(result["note"], result["kafka"], result.get("program")) for result in results.values()}
+    if len(settings) > 1:
+        raise SystemExit("the saved cases are of different programs or machines; measure them again")
+    ((note, kafka, _),) = settings
 
-
-def update(results: Results) -> None:
-    update_page(PAGE, {name: result for name, result in results.items() if name in FOR_USERS})
-    update_page(INTERNALS_PAGE, {name: result for name, result in results.items() if name not in FOR_USERS})
-
-
-def update_page(page: Path, results: Results) -> None:
-    *old_tables, old_notes = re.findall(r"records:begin -->\n(.*)\n<!-- records:end", page.read_text(), re.DOTALL)[0].split("\n\n")
-    tables, kept_dates = [], set()
+    tables = []
     for cells_of, heading in TABLES.items():
-        old = next((text for text in old_tables if text.startswith(f"| {heading[0]} |")), "")
-        rows = {line.split("`")[1]: line[2:-2].split(" | ") for line in old.splitlines()[2:]}
-        if "| date |" not in old:
-            rows = {name: [*row, date(old_notes)] for name, row in rows.items()}
-        kept_dates |= {row[-1] for name, row in rows.items() if name not in results}
-        for name, result in results.items():
-            if cells := cells_of(name, result):
-                rows[name] = [f"`{name}`" + ("" if is_steady(result) else " (not steady)"), *cells, date(result["note"])]
-        rows = {name: rows[name] for name in ORDER if name in rows}
-        if rows:
-            tables.append([[*heading, "date"], *rows.values()])
-        if cells_of is cpu and page == PAGE:
-            draw(rows)
-    notes = {note for note in old_notes.splitlines() if date(note) in kept_dates}
-    notes |= {f"- {result['note']} {result['kafka']}." for result in results.values()}
-    if len({date(note) for note in notes}) == 1:
-        tables = [[row[:-1] for row in lines] for lines in tables]
-    text = "\n\n".join([*map(table, tables), "\n".join(sorted(notes))])
-    subprocess.run([compare.ROOT / "tests/bin/generated-part", page, "records"], input=text, text=True, check=True)
+        rows = [[label(name, result), *cells] for name, result in results.items() if (cells := cells_of(name, result))]
+        tables.append(table([heading, *rows]))
+    text = "\n\n".join([f"{note} {kafka}.", *tables])
+    subprocess.run([compare.ROOT / "tests/bin/generated-part", PAGE, "records"], input=text, text=True, check=True)
+
+    groups = {marked(CASES[name].title, result): {each: values(result, each, "cpu_us") for each in BOTH} for name, result in results.items()}
+    PAGE.with_name("performance-cpu.svg").write_text(charts.bars(f"CPU time per record{legend(groups)}", "µs", groups))
