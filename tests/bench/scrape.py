@@ -20,6 +20,8 @@ SCRAPES = 10
 INTERVAL_S, MEASURED_INTERVAL_S = 15, 1
 CPU_MS_MAX, LOSS_MAX = 300, 0.05
 MANY_GROUPS, ADDED_MB_MAX = 30_000, 30
+# A broker judges its groups every 15 s, and then keeps a history of each, whether or not it is scraped.
+JUDGED_AFTER_S = 20
 
 PRODUCE, OFFSET_COMMIT, FIND_COORDINATOR, CREATE_TOPICS = 0, 8, 10, 19
 
@@ -95,6 +97,7 @@ def measure_memory(broker, port):
         for offset, first in enumerate(range(0, MANY_GROUPS, TOPICS)):
             while not commit(connection, offset, range(first, first + TOPICS)):
                 time.sleep(0.1)
+    time.sleep(JUDGED_AFTER_S)
     # Resets the highest resident memory of the process.
     Path(f"/proc/{broker.process.pid}/clear_refs").write_text("5")
     before = broker.resident_mib()

@@ -37,7 +37,7 @@ use tracing::error;
 
 pub use self::api::serve_api;
 use self::login::Attempts;
-use self::metrics::scrape;
+use self::metrics::{VerdictMetrics, scrape};
 use self::page::Page;
 pub use self::page::{creating_topic, program};
 use self::sites::Hosts;
@@ -185,13 +185,13 @@ async fn get_metrics(State(state): State<HttpState>, uri: axum::http::Uri) -> Re
     }
     let mut record_times = Arc::clone(&state.record_times).lock_owned().await;
     let mut queues = Vec::new();
-    let mut verdicts = Vec::new();
+    let mut verdicts = VerdictMetrics::default();
     if let Some(service) = state.service.get() {
         let read_lags = async {
             queues = queues::read(service).await;
             record_times.read_remote(service, &queues).await;
         };
-        (verdicts, ()) = tokio::join!(service.own_verdicts(), read_lags);
+        tokio::join!(service.for_each_own_verdict(|verdict| verdicts.add(verdict)), read_lags);
     }
     let body = blocking::run(move || {
         scrape(

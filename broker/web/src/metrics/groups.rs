@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_coordinator::{GroupKind, Offsets};
-use millrace_protocol::groups::GroupVerdict;
 use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::lag::{Lag, Lookup};
 use millrace_service::{Principal, Service};
 
 use super::exposition::{Exposition, Labels, gauge_pieces};
+use super::verdicts::VerdictMetrics;
 
 struct Group {
     name: Arc<str>,
@@ -123,7 +123,7 @@ impl GroupMetrics {
     pub(super) fn read(
         service: &Service,
         lookup: &mut Lookup<'_>,
-        verdicts: &[GroupVerdict],
+        verdicts: &VerdictMetrics,
         now_ms: i64,
     ) -> Self {
         let (mut groups, broker) = (Vec::new(), Principal::broker());
@@ -140,14 +140,9 @@ impl GroupMetrics {
         groups
             .extend(notable.into_iter().map(|(name, topics)| Group::new(name, 0, &Offsets::new(), &topics)));
 
-        let mut marked = BTreeMap::new();
-        for group in verdicts {
-            let topics = group.topics.iter().filter(|topic| !topic.before_marks.is_empty());
-            marked.extend(topics.map(|topic| ((group.group_id.as_str(), topic.name.as_str()), topic)));
-        }
         for group in &mut groups {
             for (topic, rows) in &mut group.topics {
-                let marks = marked.get(&(&*group.name, &**topic)).copied();
+                let marks = verdicts.marks(&group.name, topic);
                 for row in rows {
                     let partition = (&**topic, row.index);
                     let lag = match row.committed() {
@@ -181,31 +176,6 @@ impl GroupMetrics {
         });
         families.chain([self.losses])
     }
-}
-
-/// The verdicts on consumer groups and queues. Groups that read no topic have no series.
-pub(super) fn verdict_pieces(mut verdicts: Vec<GroupVerdict>) -> impl Iterator<Item = String> {
-    verdicts.retain(|group| !group.topics.is_empty());
-    let verdicts = Arc::new(verdicts);
-
-    let family = (
-        "millrace_group_verdict",
-        "1 for the current verdict on a consumer group or queue, such as keeping-up.",
-    );
-    let names = gauge_pieces(family, Arc::clone(&verdicts), |out, group| {
-        out.write_sample(
-            &Labels::new(&[("group", &group.group_id), ("verdict", &group.verdict().name())]),
-            1,
-        );
-    });
-
-    let family = (
-        "millrace_group_wait_seconds",
-        "How long records wait for a group's commit, or jobs for a worker, whatever their timestamps are.",
-    );
-    names.chain(gauge_pieces(family, verdicts, |out, group| {
-        out.write_sample(&Labels::new(&[("group", &group.group_id)]), group.wait_seconds());
-    }))
 }
 
 /// Only the topics that are dropped, or have a risk or a loss, have a series.

@@ -12,6 +12,7 @@ mod scheduled;
 mod tls;
 mod tokens;
 mod transactions;
+mod verdicts;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -22,7 +23,6 @@ use axum::body::Body;
 use millrace_network::ListenerTls;
 use millrace_partitions::Partitions;
 use millrace_partitions::TopicMetrics;
-use millrace_protocol::groups::GroupVerdict;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::lag::RecordTimes;
@@ -34,6 +34,7 @@ use self::exposition::{Exposition, Labels};
 use self::groups::GroupMetrics;
 pub(super) use self::partitions::min_insync;
 use self::queues::QueueMetrics;
+pub(super) use self::verdicts::VerdictMetrics;
 
 /// With more partitions, groups and committed offsets, the response is sent in chunks. Smaller ones keep their `Content-Length`.
 const STREAMED_ABOVE: usize = 2000;
@@ -44,7 +45,7 @@ pub(super) fn scrape(
     certificates: &[Arc<ListenerTls>],
     record_times: &mut RecordTimes,
     queues: Vec<Queue>,
-    verdicts: Vec<GroupVerdict>,
+    verdicts: VerdictMetrics,
     service: Option<&Service>,
 ) -> prometheus::Result<Body> {
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
@@ -85,7 +86,7 @@ pub(super) fn scrape(
         .chain(partitions.into_pieces())
         .chain([transactions.into_text()])
         .chain(groups.into_pieces())
-        .chain(groups::verdict_pieces(verdicts))
+        .chain(verdicts.into_pieces())
         .chain(queues.into_pieces());
     if size <= STREAMED_ABOVE {
         return Ok(pieces.collect::<String>().into());

@@ -47,11 +47,16 @@ pub async fn watch_groups(service: Arc<Service>) {
 impl Service {
     /// The verdicts on all groups and queues that this broker coordinates, with all their topics.
     pub async fn own_verdicts(&self) -> Vec<GroupVerdict> {
-        let groups = self.groups.judged_groups(&self.metadata.load());
         let mut verdicts = Vec::new();
-        Pass::new(self, REQUEST_FETCHES_MAX).run(&groups, |verdict| verdicts.push(verdict)).await;
+        self.for_each_own_verdict(|verdict| verdicts.push(verdict)).await;
         verdicts.sort_unstable_by(|one, other| one.group_id.cmp(&other.group_id));
         verdicts
+    }
+
+    /// As [`Service::own_verdicts`], in any order, for a caller that keeps only a part of each verdict.
+    pub async fn for_each_own_verdict(&self, report: impl FnMut(GroupVerdict)) {
+        let groups = self.groups.judged_groups(&self.metadata.load());
+        Pass::new(self, REQUEST_FETCHES_MAX).run(&groups, report).await;
     }
 
     /// The verdicts on those of `groups` that this broker coordinates. Only groups and topics that the client may describe count.

@@ -95,7 +95,8 @@ impl Groups {
                 || topic.lost_records > 0
                 || topic.is_dropped
             {
-                groups.entry(Arc::clone(group)).or_default().push(topic);
+                // Most groups have one topic, and an empty vector would grow to four.
+                groups.entry(Arc::clone(group)).or_insert_with(|| Vec::with_capacity(1)).push(topic);
             }
         });
         groups
