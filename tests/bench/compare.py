@@ -29,9 +29,9 @@ from harness.process import Process  # noqa: E402
 
 MILLRACE, CACHE, LIBS = paths.MILLRACE, paths.CACHE, paths.kafka_libs()
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-BROKER_CPU, LOAD_CPU = ("0", "1") if (os.cpu_count() or 1) > 1 else ("0", "0")
-# For a broker that waits while another one is measured.
-IDLE_CPU = "2" if (os.cpu_count() or 1) > 2 else LOAD_CPU
+# A container may lack the first CPUs of its host. The third one is for a broker that waits while another one is measured.
+CPUS = [str(cpu) for cpu in sorted(os.sched_getaffinity(0))]
+BROKER_CPU, LOAD_CPU, IDLE_CPU = (CPUS + 2 * CPUS[-1:])[:3]
 # The flags of Kafka's start script.
 KAFKA_JVM = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35"
 KAFKA_JVM += " -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true"
