@@ -260,10 +260,11 @@ impl<'a> Round<'a> {
         let owner = assignees(&self.owners, topic, track.index).next().unwrap_or(0);
         track.owners.since_departure_ms = track.owners.since_departure_ms.saturating_add(self.elapsed_ms);
 
-        let unseen = assignees(&self.departed, topic, track.index).filter(|member| *member != previous);
-        for member in
-            unseen.chain((previous != 0 && !self.members.contains_key(&previous)).then_some(previous))
-        {
+        // The previous owner comes first, because it may be old, and an old member counts only as the first to leave.
+        let gone = (previous != 0 && !self.members.contains_key(&previous)).then_some(previous);
+        let seen = [previous, track.owners.last_departed];
+        let unseen = assignees(&self.departed, topic, track.index).filter(|member| !seen.contains(member));
+        for member in gone.into_iter().chain(unseen) {
             track.owners.depart(member, self.age_ms(member).unwrap_or(0));
         }
         track.owners.follow(owner, commits, self.elapsed_ms, track.patience_ms(self.patience_ms));

@@ -295,7 +295,7 @@ pub(super) struct Owners {
     pub(super) current: MemberKey,
     pub(super) departures: u8,
     owned_ms: u32,
-    last_departed: MemberKey,
+    pub(super) last_departed: MemberKey,
     pub(super) since_departure_ms: u32,
     /// The longest time between two of the departures.
     pub(super) interval_ms: u32,

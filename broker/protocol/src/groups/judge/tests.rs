@@ -499,6 +499,20 @@ fn a_crash_loop_without_back_off_is_crashing() {
 }
 
 #[test]
+fn three_crashes_between_the_first_two_samples_are_crashing() {
+    situation(|group| {
+        group.start_without_commits(0, 10);
+        group.judge();
+        for _ in 0..3 {
+            group.stop_for(0);
+        }
+
+        (group.is_stopped, group.now) = (true, 3);
+        assert_eq!(group.judge(), Crashing);
+    });
+}
+
+#[test]
 fn a_group_that_reads_old_records_is_stalled_where_it_never_commits() {
     situation(|group| {
         group.start_without_commits(0, 14_400);
