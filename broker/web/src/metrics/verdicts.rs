@@ -8,7 +8,7 @@ use millrace_protocol::messages::group_topics::TopicVerdict;
 
 use super::exposition::{Labels, gauge_pieces};
 
-/// What a scrape needs of the verdicts. Whole verdicts would double its memory.
+/// What a scrape needs of the verdicts. It keeps this until its response is sent, and whole verdicts are much larger.
 #[derive(Default)]
 pub(crate) struct VerdictMetrics {
     rows: Vec<Row>,
