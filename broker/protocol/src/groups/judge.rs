@@ -267,6 +267,9 @@ impl<'a> Round<'a> {
         for member in gone.into_iter().chain(unseen) {
             track.owners.depart(member, self.age_ms(member).unwrap_or(0));
         }
+        // The coordinator has reported the others, and may report this one only with the next sample.
+        track.owners.last_departed = gone.unwrap_or(track.owners.last_departed);
+
         track.owners.follow(owner, commits, self.elapsed_ms, track.patience_ms(self.patience_ms));
         if track.owners.is_new() {
             track.await_first_commit();

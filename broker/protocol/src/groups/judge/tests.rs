@@ -513,6 +513,22 @@ fn three_crashes_between_the_first_two_samples_are_crashing() {
 }
 
 #[test]
+fn a_departure_that_is_reported_a_sample_later_counts_once() {
+    situation(|group| {
+        group.start_without_commits(0, 10);
+        group.judge();
+        group.stop_for(0);
+        let first_members = std::mem::take(&mut group.departed);
+        group.stop_for(0);
+
+        (group.is_stopped, group.now) = (true, 3);
+        assert_ne!(group.judge(), Crashing);
+        (group.departed, group.now) = (first_members, 6);
+        assert_ne!(group.judge(), Crashing);
+    });
+}
+
+#[test]
 fn a_group_that_reads_old_records_is_stalled_where_it_never_commits() {
     situation(|group| {
         group.start_without_commits(0, 14_400);
