@@ -128,6 +128,11 @@ impl Service {
         self.groups.notable_topics()
     }
 
+    /// Visits the topics of [`Service::own_group_topics`] without collecting them. `visit` runs under a lock.
+    pub fn for_each_own_group_topic(&self, visit: impl FnMut(&Arc<str>, GroupTopic)) {
+        self.groups.for_each_notable_topic(visit);
+    }
+
     /// The share groups that a Kafka consumer has recently tried to join.
     pub fn queues_with_refused_consumers(&self) -> Vec<String> {
         self.groups.groups_with_refused_consumers()

@@ -49,14 +49,22 @@ impl std::fmt::Write for Escaped<'_> {
     }
 }
 
-/// The text of a family of gauges, written piece by piece while the client reads. It is ten times as large as its `rows`.
 pub(super) fn gauge_pieces<T>(
     (name, help): (&'static str, &'static str),
     rows: Arc<Vec<T>>,
     write: impl Fn(&mut Exposition, &T),
 ) -> impl Iterator<Item = String> {
+    family_pieces((name, "gauge", help), rows, write)
+}
+
+/// The text of a family, written piece by piece while the client reads. It is ten times as large as its `rows`.
+pub(super) fn family_pieces<T>(
+    (name, kind, help): (&'static str, &'static str, &'static str),
+    rows: Arc<Vec<T>>,
+    write: impl Fn(&mut Exposition, &T),
+) -> impl Iterator<Item = String> {
     let mut start = Exposition::default();
-    start.start_gauge(name, help);
+    start.start_family(name, help, kind);
     let mut next_row = 0;
     std::iter::once(start.text).chain(std::iter::from_fn(move || {
         let mut piece = Exposition::continuing(name);

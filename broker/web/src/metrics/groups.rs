@@ -10,6 +10,7 @@ use millrace_service::lag::{Lag, Lookup};
 use millrace_service::{Principal, Service};
 
 use super::exposition::{Exposition, Labels, gauge_pieces};
+use super::losses::LossMetrics;
 use super::verdicts::VerdictMetrics;
 
 struct Group {
@@ -114,8 +115,7 @@ const FAMILIES: [Family; 8] = [
 pub(super) struct GroupMetrics {
     cluster: Arc<str>,
     groups: Vec<Group>,
-    /// The metrics of records at risk and of lost records.
-    losses: String,
+    losses: LossMetrics,
 }
 
 impl GroupMetrics {
@@ -126,19 +126,27 @@ impl GroupMetrics {
         verdicts: &VerdictMetrics,
         now_ms: i64,
     ) -> Self {
+        let mut losses = LossMetrics::default();
+        let mut uncommitted: BTreeMap<Arc<str>, Vec<GroupTopic>> = BTreeMap::new();
+        service.for_each_own_group_topic(|group, topic| {
+            losses.add(group, &topic);
+            if topic.uncommitted().next().is_some() {
+                uncommitted.entry(Arc::clone(group)).or_insert_with(|| Vec::with_capacity(1)).push(topic);
+            }
+        });
+
         let (mut groups, broker) = (Vec::new(), Principal::broker());
-        let mut notable = service.own_group_topics();
-        let losses = write_losses(&notable);
         service.for_each_group(|group| {
             if group.kind == GroupKind::Share {
                 return;
             }
-            let described = notable.remove(&group.group).unwrap_or_default();
+            let described = uncommitted.remove(&group.group).unwrap_or_default();
             groups.push(Group::new(group.group, group.members, &group.offsets, &described));
         });
         // These groups have `consumer.earliest.topics`, but have had no member yet.
-        groups
-            .extend(notable.into_iter().map(|(name, topics)| Group::new(name, 0, &Offsets::new(), &topics)));
+        groups.extend(
+            uncommitted.into_iter().map(|(name, topics)| Group::new(name, 0, &Offsets::new(), &topics)),
+        );
 
         for group in &mut groups {
             for (topic, rows) in &mut group.topics {
@@ -174,49 +182,8 @@ impl GroupMetrics {
             let cluster = Arc::clone(&cluster);
             gauge_pieces((name, help), Arc::clone(&groups), move |out, group| write(out, group, &cluster))
         });
-        families.chain([self.losses])
+        families.chain(self.losses.into_pieces())
     }
-}
-
-/// Only the topics that are dropped, or have a risk or a loss, have a series.
-fn write_losses(groups: &BTreeMap<Arc<str>, Vec<GroupTopic>>) -> String {
-    let write = |out: &mut Exposition, value: fn(&GroupTopic) -> i64| {
-        for (group, topics) in groups {
-            for topic in topics.iter().filter(|topic| value(topic) > 0) {
-                out.write_sample(
-                    &Labels::new(&[("consumergroup", group), ("topic", &topic.name)]),
-                    value(topic),
-                );
-            }
-        }
-    };
-    let mut out = Exposition::default();
-    out.start_gauge(
-        "millrace_group_partitions_at_risk",
-        "Partitions in which a group's first unread record has used 80% of its retention.",
-    );
-    write(&mut out, |topic| topic.at_risk.len() as i64);
-    out.start_gauge(
-        "millrace_group_partitions_beyond_end",
-        "Partitions that end before a group's commit, so that it can skip their next records.",
-    );
-    write(&mut out, |topic| topic.beyond_end.len() as i64);
-    out.start_gauge(
-        "millrace_group_topic_dropped",
-        "1 for a topic that a group has offsets in, but no longer subscribes to.",
-    );
-    write(&mut out, |topic| topic.is_dropped.into());
-    out.start_counter(
-        "millrace_group_lost_records_total",
-        "Records that were deleted before a group had committed them.",
-    );
-    write(&mut out, |topic| topic.lost_records);
-    out.start_gauge(
-        "millrace_group_last_loss_timestamp_seconds",
-        "When a group has last lost records of a topic.",
-    );
-    write(&mut out, |topic| topic.lost_timestamp_ms / 1000);
-    out.into_text()
 }
 
 impl Group {

@@ -4,6 +4,7 @@ mod backup;
 mod clients;
 mod exposition;
 mod groups;
+mod losses;
 mod mirrors;
 mod partitions;
 mod queues;

@@ -85,9 +85,19 @@ impl Groups {
         })
     }
 
-    /// By group of this broker: the topics that are dropped, or have partitions without a commit, partitions at risk or lost records.
+    /// The topics of [`Self::for_each_notable_topic`], by group.
     pub fn notable_topics(&self) -> BTreeMap<Arc<str>, Vec<GroupTopic>> {
         let mut groups: BTreeMap<Arc<str>, Vec<GroupTopic>> = BTreeMap::new();
+        self.for_each_notable_topic(|group, topic| {
+            // Most groups have one topic, and an empty vector would grow to four.
+            groups.entry(Arc::clone(group)).or_insert_with(|| Vec::with_capacity(1)).push(topic);
+        });
+        groups
+    }
+
+    /// Visits the topics of this broker's groups that are dropped, or have partitions without a commit, partitions at risk or
+    /// lost records. `visit` runs under a lock.
+    pub(crate) fn for_each_notable_topic(&self, mut visit: impl FnMut(&Arc<str>, GroupTopic)) {
         self.for_each_topic(&self.metadata.load(), |group, topic| {
             let topic = self.describe_topic(group, topic);
             if topic.uncommitted().next().is_some()
@@ -95,11 +105,9 @@ impl Groups {
                 || topic.lost_records > 0
                 || topic.is_dropped
             {
-                // Most groups have one topic, and an empty vector would grow to four.
-                groups.entry(Arc::clone(group)).or_insert_with(|| Vec::with_capacity(1)).push(topic);
+                visit(group, topic);
             }
         });
-        groups
     }
 
     /// Visits the topics of this broker's groups, also of those that only have a list of topics. `visit` runs under a lock.
