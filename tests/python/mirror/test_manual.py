@@ -16,7 +16,7 @@ from .support import StartMirror, attempt, offsets, read, status, wait_for_copy
 
 pytestmark = pytest.mark.long
 
-PAGES = "".join((REPOSITORY / "broker" / "docs" / page).read_text() for page in ["kafka.md", "reference/mirrors.md"])
+PAGES = "".join((REPOSITORY / "broker" / "docs" / page).read_text() for page in ["kafka.md", "reference/mirrors.md", "reference/versions/4689ac53.md"])
 
 
 def printed(start: str) -> str:
