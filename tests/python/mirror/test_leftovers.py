@@ -164,8 +164,10 @@ def test_an_interrupted_promotion_looks_at_the_source_again(source: Commands, re
     write(source, "cut-written", 800)
     commit(source, "cut", "cut-quiet", 7)
     assert "800 records would stay at the source" in target.error(f"mirror promote 'cut-*' {SOON}", 3)
+    assert "no current report" not in target.error("mirror promote cut-quiet --quiet-time 1h --timeout 5s", 3)
     mirror.kill()
-    assert "no current report" in target.error("mirror promote cut-quiet --quiet-time 1s --timeout 2s", 3)
+    for quiet_time in ["1s", "1h"]:
+        assert "no current report" in target.error(f"mirror promote cut-quiet --quiet-time {quiet_time} --timeout 2s", 3)
 
     start_mirror(source, target, "cut 'cut-*'")
     assert "warning" not in target.run(f"mirror promote cut-quiet {SOON}").stderr

@@ -275,7 +275,7 @@ impl Promotion<'_> {
                 for groups in [&self.args.use_target, &self.args.use_source, &self.args.ignore_group] {
                     warn_of_unmatched_groups(&verdicts, groups, screen);
                 }
-                show_blockers(&blocked, !needs_user, screen);
+                show_blockers(&blocked, &self.facts, !needs_user, screen);
                 return Err(Failure::silent(BLOCKED));
             }
 
@@ -367,10 +367,12 @@ fn describe(
     (json!({ "topic": topic, "final_offsets": final_offsets, "groups": groups }), format!("promoted {topic}"))
 }
 
-/// A topic without a blocker lacks a current report, which is worth saying only after the timeout.
-fn show_blockers(blocked: &[&Verdict<'_>], is_timeout: bool, screen: &mut Screen<'_>) {
+/// That a topic lacks a current report is worth saying only after the timeout. Its blockers are then of an old report, or it has none.
+fn show_blockers(blocked: &[&Verdict<'_>], facts: &Facts, is_timeout: bool, screen: &mut Screen<'_>) {
     for verdict in blocked {
-        let silent = (is_timeout && verdict.blockers.is_empty()).then(|| Blocker::silent(verdict.source));
+        let is_old = verdict.report.is_some_and(|report| !facts.is_current(verdict.topic, report.written_ms));
+        let is_silent = (is_old || verdict.blockers.is_empty()) && verdict.blocker(Kind::Silent).is_none();
+        let silent = (is_timeout && is_silent).then(|| Blocker::silent(verdict.source));
         for blocker in verdict.blockers.iter().chain(&silent) {
             screen.fail(&Failure::new(format!("{}: {}", verdict.topic, blocker.message)));
         }
