@@ -223,6 +223,8 @@ def test_the_runbook_ends_a_namespace_that_held_the_operator_and_a_user(shell, n
     kafka.kubectl("delete deployment millrace-operator --cascade=foreground --timeout=60s")
     shell.run(f"kubectl delete namespace {kafka.name} --wait=false")
     kafka.wait_for("user app", "waits for its finalizer", lambda found: "deletionTimestamp" in found["metadata"])
+    # The commands are for a namespace that hangs. Until then, resources disappear while they run.
+    shell.run(f"kubectl wait --for=condition=NamespaceFinalizersRemaining namespace/{kafka.name} --timeout=90s")
     shell.run(f"NS={kafka.name}\n" + readme_commands("finalizers", "charts/millrace/RUNBOOK.md"))
     shell.run(f"kubectl wait --for=delete namespace/{kafka.name} --timeout=90s")
 
