@@ -1,13 +1,14 @@
 """The runbook's commands while broker 0 is down, and after the volumes of most controllers are lost."""
 
 import re
+import time
 
 import pytest
 
 from harness.paths import REPOSITORY
 from harness.waiting import until
 from support.kafka import kafka_namespace, topic
-from test_incidents import quota_refuses
+from test_incidents import WATCHED_S, quota_refuses
 
 pytestmark = pytest.mark.long
 
@@ -42,8 +43,17 @@ def test_a_cluster_continues_from_the_last_volume(kafka):
         until("broker 0 is no longer listed", lambda: kafka.shell.try_run(list_groups).code == 0, 30, 1)
         overview = kafka.shell.try_run(runbook_commands(kafka, "overview"))
         assert re.search(r"^orders +3 ", overview.out, re.M) and "/var/lib/millrace/data" in overview.out, str(overview)
-        kafka.kubectl("delete pvc/data-main-broker-0 pvc/data-main-broker-1 pod/main-broker-1 --force --wait=false")
+        kafka.kubectl("delete pvc/data-main-broker-0 pvc/data-main-broker-1 --wait=false")
+        # With --force, the broker would outlive its pod. It would form a majority with broker 2, which replaces both voters.
+        kafka.kubectl("delete pod/main-broker-1 --now --timeout=90s")
     kafka.wait_for("brokercluster main", "has no active controller", lambda cluster: cluster["status"]["quorum"] == "?/3")
+
+    # Brokers with empty volumes do not form a majority.
+    until("all brokers run", lambda: [pod["status"]["phase"] for pod in kafka.all("pods")] == ["Running"] * 3, 90, 0.5)
+    end = time.monotonic() + WATCHED_S
+    while time.monotonic() < end:
+        assert kafka.get("brokercluster main")["status"]["quorum"] == "?/3"
+        time.sleep(0.5)
 
     before = kafka.get("pod main-broker-2")["status"]["podIP"]
     print(kafka.shell.run(runbook_commands(kafka, "recover"), deadline_s=180))
