@@ -54,8 +54,8 @@ build: ## build target/release/millrace and millrace-operator
 
 # It does not build, because root usually has no Rust. `millrace apply` runs millrace-operator.
 install: ## install both programs, Kafka's tool names and shell completions (PREFIX=/usr/local)
-	@test -x $(BIN) || { echo "$(BIN) does not exist; run make build first" >&2; exit 1; }
-	@test -x $(BIN)-operator || echo "warning: millrace apply will not work without $(BIN)-operator; run make build first" >&2
+	@test -x $(BIN) || { echo "$(BIN) does not exist; run make build PROFILE=$(PROFILE) first" >&2; exit 1; }
+	@test -x $(BIN)-operator || echo "warning: millrace apply will not work without $(BIN)-operator; run make build PROFILE=$(PROFILE) first" >&2
 	install -d "$(INSTALLED)/bin" $(foreach file,$(COMPLETIONS),"$(INSTALLED)/share/$(dir $(file))")
 	install $(wildcard $(BIN) $(BIN)-operator) "$(INSTALLED)/bin"
 	@for link in $(TOOL_LINKS); do ln -sfn millrace "$(INSTALLED)/$$link" || exit; done
