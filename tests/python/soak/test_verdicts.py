@@ -2,7 +2,14 @@
 
 import pytest
 
-from .verdicts import DISAGREEING_ROUNDS, HEALTHY_ROUNDS, VerdictCheck, Views
+from .verdicts import (
+    DISAGREEING_ROUNDS,
+    FIRST,
+    HEALTHY_ROUNDS,
+    LAST,
+    VerdictCheck,
+    Views,
+)
 
 
 def views(page: str, command: str) -> Views:
@@ -24,3 +31,23 @@ def test_views_may_disagree_only_briefly() -> None:
         check.add(shown, {"g": True})
     with pytest.raises(AssertionError, match="disagreed"):
         check.add(brief[0], {"g": True})
+
+
+def changing(before: str, after: str) -> Views:
+    return {FIRST: {"g": before}, **views(before, after), LAST: {"g": after}}
+
+
+def test_a_change_during_a_round_neither_adds_to_a_disagreement_nor_ends_it() -> None:
+    check = VerdictCheck()
+    wrong_command = changing("not-measured", "not-measured") | {"command": {"g": "keeping-up"}}
+    for shown in [wrong_command, changing("not-measured", "keeping-up")] * (DISAGREEING_ROUNDS - 1):
+        check.add(shown, {"g": False})
+    with pytest.raises(AssertionError, match="disagreed"):
+        check.add(wrong_command, {"g": False})
+
+
+def test_the_verdict_on_a_healthy_group_must_not_change_in_every_round() -> None:
+    check = VerdictCheck()
+    with pytest.raises(AssertionError, match="disagreed"):
+        for _ in range(HEALTHY_ROUNDS + DISAGREEING_ROUNDS):
+            check.add(changing("not-measured", "keeping-up"), {"g": True})

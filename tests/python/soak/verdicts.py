@@ -18,6 +18,7 @@ from harness.paths import MILLRACE
 Views = dict[str, dict[str, str]]
 
 PROBLEMS = {"crashing", "stalled", "no-members", "blocked", "falling-behind"}
+VERDICT_SERIES = re.compile(r'millrace_group_verdict{group="(.*)",verdict="(.*)"} 1')
 INTERVAL_S, TIMEOUT_S = 8, 10
 # In a longer time between two rounds, records can have been late without the test noticing it.
 GAP_MAX_S = 30
@@ -25,6 +26,8 @@ GAP_MAX_S = 30
 HEALTHY_ROUNDS = 4
 # The views are read one after another, so a verdict can change between them.
 DISAGREEING_ROUNDS = 5
+# The metrics are read before and after the other views.
+FIRST, LAST = "metrics", "metrics afterwards"
 
 
 class VerdictCheck:
@@ -49,9 +52,13 @@ class VerdictCheck:
                 self.checked_as_healthy += 1
                 assert PROBLEMS.isdisjoint(shown.values()), f"a false alarm for {group}: {shown}"
 
+            # In a series of faults, the only complete rounds are those just after a restart, in which verdicts really change.
+            is_settling = shown.get(FIRST) != shown.get(LAST) and self.healthy[group] < HEALTHY_ROUNDS
+            if len(set(shown.values())) > 1:
+                print(f"    {group} is shown as {shown}", flush=True)
             for one, other in itertools.combinations(shown, 2):
                 if shown[one] != shown[other]:
-                    rounds = self.disagreements[group, one, other] = before[group, one, other] + 1
+                    rounds = self.disagreements[group, one, other] = before[group, one, other] + (0 if is_settling else 1)
                     assert rounds < DISAGREEING_ROUNDS, f"the views have disagreed about {group} for {rounds} rounds: {shown}"
 
 
@@ -85,19 +92,24 @@ class VerdictWatch:
         with urllib.request.urlopen(f"http://127.0.0.1:{self._cluster.brokers[node].http_port}{path}", timeout=TIMEOUT_S) as response:
             return response.read().decode()
 
+    def _read_metrics(self) -> str:
+        return "".join(self._get(node, "/metrics") for node in range(len(self._cluster.brokers)))
+
     def _read(self) -> Views:
         """Empty while a broker is down or starts, because the metrics lack its groups."""
         argv = [MILLRACE, "groups", "list", "--output", "json", "--bootstrap-server", self._cluster.bootstrap]
         try:
-            metrics = "".join(self._get(node, "/metrics") for node in range(len(self._cluster.brokers)))
-            if "\nmillrace_ready 0" in metrics:
+            first = self._read_metrics()
+            if "\nmillrace_ready 0" in first:
                 return {}
             page = json.loads(self._get(self._page_node, "/api/status"))
             listed = json.loads(subprocess.run(argv, capture_output=True, timeout=TIMEOUT_S, check=True).stdout)
+            last = self._read_metrics()
         except (OSError, http.client.HTTPException, subprocess.SubprocessError):
             return {}
         return {
-            "metrics": dict(re.findall(r'millrace_group_verdict{group="(.*)",verdict="(.*)"} 1', metrics)),
+            FIRST: dict(VERDICT_SERIES.findall(first)),
             "page": {row["name"]: row["cause"] for row in page.get("groups", {}).get("rows", [])},
             "command": {row["group"]: row["verdict"] for row in listed if row.get("verdict")},
+            LAST: dict(VERDICT_SERIES.findall(last)),
         }
