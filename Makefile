@@ -17,7 +17,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all run demo demo-down image broker build install uninstall archive wheel manual test test-all test-ci test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz interfaces verify lint fix bench bench-kube setup
+.PHONY: help help-all run demo demo-down image broker build install uninstall archive wheel manual test test-all test-ci test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz verify lint fix bench bench-kube setup
 
 list-targets = awk -F':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-$(2)s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 help:
@@ -247,9 +247,6 @@ fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificat
 lint: setup ## check formatting, clippy, new files in other languages, licences and the Helm chart
 	@.ci/dependencies restore
 	tests/bin/lint
-
-interfaces: ## compare the public Rust and Python interfaces with the last release
-	tests/bin/interfaces
 
 verify: ## run the lints and the tests of CI
 	.ci/run

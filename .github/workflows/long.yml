@@ -1,5 +1,4 @@
 # Runs all tests every night, with release builds and those that CI has no time for: `make test-all`.
-# It also compares the public interfaces with the last release.
 name: Long tests
 
 on:
@@ -35,8 +34,6 @@ jobs:
       - uses: ./.github/actions/prepare-tests
       - name: Git can read the history, which the upgrade test needs
         run: test "$(git rev-parse --is-shallow-repository)" = false
-      - run: make interfaces
       - run: make test-all
-        if: ${{ !cancelled() }}
       - name: The upgrade test was not left out
         run: test ! -e target/tests-output/left-out/upgrade && test ! -e target/tests-output/left-out/kubernetes

@@ -498,7 +498,6 @@ fn web_builds_no_kafka_request() {
     });
 }
 
-/// The fields are public only because released versions have them.
 #[test]
 fn web_uses_no_field_of_the_service() {
     let service = std::fs::read_to_string(paths::repository().join("broker/service/src/service.rs")).unwrap();

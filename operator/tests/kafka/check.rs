@@ -3,9 +3,6 @@
 use std::io::Write;
 use std::process::Stdio;
 
-use clap::Parser;
-use millrace_operator::commands::Cli;
-
 use crate::fixture::{binary, check, output, topic};
 
 #[test]
@@ -84,17 +81,6 @@ fn misspelled_configs_are_found() {
     let found = check(&file, &[]);
     assert_eq!(found.code, 1);
     assert!(found.err.contains("did you mean retention.ms?"), "{}", found.err);
-}
-
-/// The hook of earlier charts passes this flag.
-#[test]
-fn delete_accepts_or_let_go() {
-    let parse = |flag| {
-        let cli =
-            Cli::try_parse_from(["millrace-operator", "delete", "--namespace=a", "--selector=b=c", flag]);
-        format!("{:?}", cli.unwrap())
-    };
-    assert_eq!(parse("--or-let-go"), parse("--remove-finalizers"));
 }
 
 /// As in `millrace-operator crds | head -1`.

@@ -2,18 +2,18 @@
 
 import contextlib
 import json
-import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from conftest import IMAGE_VALUES
-from harness.paths import MILLRACE, REPOSITORY
+from harness.paths import MILLRACE
 from harness.waiting import until
-from support.cluster import LocalNode, call
+from support.cluster import LocalNode
 from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace
+from support.last_release import RELEASED, RELEASED_IMAGE, load_last_release
 from support.seaweedfs import POD_TEMPLATE, seaweedfs
 from support.shell import Namespace
 from test_backup import (
@@ -29,7 +29,6 @@ from test_upgrade import IMAGE, images, is_upgraded
 
 pytestmark = pytest.mark.long
 
-RELEASED = REPOSITORY / "target" / "image" / "last-release"
 NODES = "pods --selector app.kubernetes.io/instance=main"
 POOLS = [
     {"name": "voters", "firstId": 100, "replicas": 3, "roles": ["Controller", "Broker"]},
@@ -48,11 +47,7 @@ EVERYTHING = "brokercluster/main topic/orders consumergroup/workers users.millra
 @pytest.fixture
 def release(namespace: Namespace, local_node: LocalNode, tmp_path: Path) -> Iterator[KafkaNamespace]:
     """The namespace in which the last release runs, with its own resource definitions."""
-    output = call(REPOSITORY / "tests" / "kube" / "last-release")
-    if not RELEASED.exists():
-        assert not os.environ.get("CI"), output
-        pytest.skip(output)
-    local_node.load(RELEASED / "image.tar")
+    load_last_release(local_node)
     shell, release = namespace.shell, KafkaNamespace(namespace.shell, namespace.name)
     with seaweedfs(shell, tmp_path, "backups") as connect_store:
         connect_store(release)
@@ -76,7 +71,7 @@ def test_an_upgrade_under_load_keeps_all_records_and_logins(
     release.wait_condition("brokercluster main", "BackedUp", "True", "Current", DEADLINE_S)
     release.wait_for("consumergroup workers", "is created", lambda queue: queue["status"].get("state") == "Empty", DEADLINE_S)
     before = release.get("brokercluster main")["status"]
-    assert images(release.get(NODES)) == {"millrace:released"}
+    assert images(release.get(NODES)) == {RELEASED_IMAGE}
     (tmp_path / "ca.crt").write_text(settings["ca.crt"])
     login = {"MATRIX_CA": str(tmp_path / "ca.crt"), "MATRIX_USER": "app", "MATRIX_PASSWORD": "first"}
     jobs = tmp_path / "jobs"

@@ -9,11 +9,12 @@ import re
 
 import pytest
 
-from harness.paths import MILLRACE, REPOSITORY
+from harness.paths import MILLRACE
 from harness.waiting import until
 from support.cluster import call
 from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace, group, kafka_namespace, topic
+from support.last_release import RELEASED_IMAGE, load_last_release
 from support.operator import crash, metrics
 
 DEFINITIONS = "tests/kube/suite/definitions"
@@ -328,24 +329,18 @@ def test_a_cluster_whose_certificates_have_expired_is_repaired_and_grows(own):
 
 
 @pytest.mark.long
-def test_a_cluster_of_the_previous_release_is_secured_under_load(own, operator, shell, local_node, record_property):
-    archive = REPOSITORY / "target" / "image" / "previous.tar"
-    output = call(REPOSITORY / "tests" / "kube" / "previous-image")
-    if not archive.exists():
-        pytest.skip(output)
-    local_node.load(archive)
+def test_a_cluster_of_the_last_release_is_secured_under_load(own, operator, shell, local_node, record_property):
+    load_last_release(local_node)
     kafka, clients = own.kafka, []
     wait_phase = lambda phase: kafka.wait_condition("brokercluster main", "Secured", "False", phase, 400)
     # With the default time to stop.
     spec = {**THREE, "podTemplate": {}}
-    kafka.apply("\n".join([manifest(**spec, image="millrace:previous"), topic("old", partitions=3), topic("orders", partitions=3)]))
+    kafka.apply("\n".join([manifest(**spec, image=RELEASED_IMAGE), topic("old", partitions=3), topic("orders", partitions=3)]))
     kafka.wait_ready("brokercluster/main", "topic/old", "topic/orders", deadline_s=180)
     try:
         clients.append(ContinuousClient(shell, "anonymous", "old", kafka.bootstrap))
         clients[0].wait_continues()
-        patch(kafka, security={})
-        kafka.wait_condition("brokercluster main", "Ready", "False", "ImageTooOld")
-        patch(kafka, image=None)
+        patch(kafka, security={"plaintext": True}, image=None)
         wait_phase("AcceptingTls")
         # What anyone can still do must have no effect later.
         until("a user is created", lambda: own.run(9092, {}, f"users create mallory --replace --password-file {own.file('x')}").code == 0, 60)

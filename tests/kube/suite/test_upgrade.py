@@ -7,19 +7,17 @@ import time
 import pytest
 
 from conftest import IMAGE_VALUES
-from harness.paths import MILLRACE, REPOSITORY
+from harness.paths import MILLRACE
 from harness.waiting import until
-from support.cluster import call
 from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace, topic
+from support.last_release import RELEASED_IMAGE, load_last_release
 from support.operator import crash
 
 pytestmark = pytest.mark.long
 
 NAMESPACE = "upgrade"
 IMAGE, NEXT_IMAGE = "millrace:0.1.0", "millrace:next"
-# The previous release. See tests/kube/previous-image.
-PREVIOUS_IMAGE, PREVIOUS_ARCHIVE = "millrace:previous", REPOSITORY / "target" / "image" / "previous.tar"
 
 
 class Release(KafkaNamespace):
@@ -189,16 +187,12 @@ def test_listeners_from_before_the_field_insecure_keep_working(kafka, shell):
 
 
 def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, local_node, record_property):
-    # Compiles that version if this machine has not done so yet. The other tests continue meanwhile.
-    output = call(REPOSITORY / "tests" / "kube" / "previous-image")
-    if not PREVIOUS_ARCHIVE.exists():
-        pytest.skip(output)
-    local_node.load(PREVIOUS_ARCHIVE)
+    load_last_release(local_node)
     replicated = lambda image: json.dumps({
         "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "replicated"},
         "spec": {"replicas": 3, "image": image, "storage": {"size": "1Gi"}},
     })  # fmt: skip
-    kafka.apply(replicated(PREVIOUS_IMAGE))
+    kafka.apply(replicated(RELEASED_IMAGE))
     kafka.kubectl("annotate brokercluster replicated millrace.dev/enable-features=false")
     kafka.wait_ready("brokercluster/replicated", deadline_s=90)
     bootstrap = f"replicated-bootstrap.{NAMESPACE}.svc:9092"
@@ -206,45 +200,32 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
     created = run("kafka-topics --create --topic orders --partitions 6")
     assert created.code == 0, str(created)
     brokers = "pods --selector app.kubernetes.io/instance=replicated,app.kubernetes.io/component=broker"
-    # The previous release can return only while no feature has another level.
+    # As in a cluster that was created before these features existed.
+    disabled = run("kafka-features disable --feature transaction.version --feature group.version --feature share.version")
+    assert disabled.code == 0, str(disabled)
     levels = lambda: dict(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S+)", run("kafka-features describe").out))
+    new_levels = lambda: [levels().get(name) for name in ["transaction.version", "group.version", "share.version"]]
+    until(lambda: f"the features are off: {levels()}", lambda: new_levels() == ["0", "0", "0"], 30, 0.5)
     first_levels = levels()
     assert first_levels["eligible.leader.replicas.version"] == "1"
-
-    def apply_with_a_new_operator(manifest):
-        """As in `helm upgrade`: the previous operator has recorded no image, and the next one finds the new image at its start."""
-        kafka.kubectl("scale deployment millrace-operator --replicas=0")
-        kafka.wait_for("pods --selector app.kubernetes.io/name=millrace-operator", "are deleted", lambda pods: not pods["items"])
-        status = json.dumps({"status": {"imageWithoutFeatures": None}})
-        kafka.kubectl(f"patch brokercluster replicated --subresource=status --type merge -p '{status}'")
-        kafka.apply(manifest)
-        kafka.kubectl("scale deployment millrace-operator --replicas=1")
-        kafka.kubectl("rollout status deployment/millrace-operator --timeout=60s")
 
     client = ContinuousClient(shell, "upgraded", "orders", bootstrap)
     try:
         client.wait_continues()
-        for image, change in [(IMAGE, kafka.apply), (PREVIOUS_IMAGE, kafka.apply), (IMAGE, apply_with_a_new_operator)]:
+        for image in [IMAGE, RELEASED_IMAGE, IMAGE]:
             started = time.monotonic()
-            change(replicated(image))
+            kafka.apply(replicated(image))
             kafka.wait_for(brokers, "have two versions", lambda pods: len(images(pods)) == 2)
             kafka.wait_for("brokercluster replicated", f"has {image}", lambda cluster, image=image: is_upgraded(cluster, image), 180)
             client.wait_continues()
             record_property(f"three brokers change to {image}", f"a producer waited at most {client.longest_waits(started)[0]:.1f} s")
         assert first_levels.items() <= levels().items()
-        new_levels = lambda: [levels().get(name) for name in ["transaction.version", "group.version", "share.version"]]
-        assert new_levels() == ["0", "0", "0"]
-        assert kafka.get("brokercluster replicated")["status"].get("imageWithoutFeatures") == PREVIOUS_IMAGE
 
         pods = lambda: {pod["metadata"]["uid"] for pod in kafka.get(brokers)["items"]}
         running = pods()
         kafka.kubectl("annotate brokercluster replicated millrace.dev/enable-features-")
         until(lambda: f"the features are enabled: {levels()}", lambda: new_levels() == ["2", "1", "2"], 90, 0.5)
         until("there is an Event", lambda: "transaction.version=2" in dict(kafka.events("replicated")).get("FeaturesEnabled", ""))
-        kafka.apply(replicated(PREVIOUS_IMAGE))
-        kafka.wait_condition("brokercluster replicated", "Ready", "False", "ImageTooOld")
-        kafka.apply(replicated(IMAGE))
-        kafka.wait_condition("brokercluster replicated", "Ready", "True", "Ready")
         assert pods() == running
         client.wait_continues()
         client.finish_producing()

@@ -26,12 +26,12 @@ def install_django_tools() -> None:
     subprocess.run([TESTS / "setup", "--django"], check=True, timeout=1800)
 
 
-def released_package(directory: Path, commit: str = "") -> Path:
-    """Unpacks the Python package of a release, by default the last one, and returns its entry for PYTHONPATH."""
+def released_package(directory: Path) -> Path:
+    """Unpacks the Python package of the last release, and returns its entry for PYTHONPATH."""
     # Programs without pytest use this module too.
     import pytest
 
-    commit = commit or subprocess.check_output([TESTS / "bin/released-programs", "--commit"], text=True).strip()
+    commit = subprocess.check_output([TESTS / "bin/released-programs", "--commit"], text=True).strip()
     archive = subprocess.run(["git", "archive", commit, "broker/python/millrace"], cwd=REPOSITORY, capture_output=True, check=False)
     if archive.returncode != 0:
         pytest.skip("this clone lacks the last release")

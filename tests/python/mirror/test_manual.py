@@ -16,7 +16,7 @@ from .support import StartMirror, attempt, offsets, read, status, wait_for_copy
 
 pytestmark = pytest.mark.long
 
-PAGES = "".join((REPOSITORY / "broker" / "docs" / page).read_text() for page in ["kafka.md", "reference/mirrors.md", "reference/versions/4689ac53.md"])
+PAGES = "".join((REPOSITORY / "broker" / "docs" / page).read_text() for page in ["kafka.md", "reference/mirrors.md"])
 
 
 def printed(start: str) -> str:
@@ -58,7 +58,6 @@ def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Bro
     assert old.out("consume orders --group billing --count 1") == "new\n"
 
     run_printed("config unset")
-    run_printed("kafka-features")
     new.run("config unset topic orders mirror.state")
 
 

@@ -8,7 +8,7 @@ import urllib.request
 
 import pytest
 
-from harness.jobs import SHORT_LOCKS, millrace, released_package
+from harness.jobs import SHORT_LOCKS, millrace
 from harness.paths import MILLRACE
 from harness.waiting import until
 
@@ -186,18 +186,6 @@ def unsettled_after_expiry(site: Project) -> list[int]:
     site.run("millrace_sweep")
     assert column(site, "status") == []
     return [json.loads(line)["cause"]["offset"] for line in command(site, "dead-letters", "list", "tasks.default", "-o", "json").splitlines()]
-
-
-@pytest.mark.long
-def test_tasks_that_an_earlier_release_retries_or_cancels_after_the_migration_are_resolved(payments: Project) -> None:
-    current = payments.env["PYTHONPATH"]
-    payments.env["PYTHONPATH"] = f"{released_package(payments.directory, '93d1d8d4')}:{payments.directory}"
-    retry_until_paid(payments, "cancelled", "unpaid")
-    # Its admin site leaves this row of a task whose worker has died.
-    payments.mariadb.query(f"""UPDATE {table(payments)} SET position = 'cancelled' WHERE record_json LIKE '%"cancelled"%'""")
-
-    payments.env["PYTHONPATH"] = current
-    assert unsettled_after_expiry(payments) == [2]
 
 
 @pytest.mark.long

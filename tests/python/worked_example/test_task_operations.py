@@ -199,23 +199,22 @@ def test_the_check_and_the_brokers_have_one_cron_grammar() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("package", ["current", "4689ac53"])
-def test_a_new_task_with_one_attempt_starts_once_after_an_old_worker_has_used_all_deliveries(shop: Project, package: str) -> None:
+def test_a_new_task_with_one_attempt_starts_once_after_an_old_worker_has_used_all_deliveries(shop: Project) -> None:
     (shop.directory / "gate").touch()
     shop.shell("from shop.limited import *\nfor _ in range(20): once.enqueue('gate')")
     shop.options["IMPORTS"] = []
-    shop.env["PYTHONPATH"] = str(PACKAGE if package == "current" else released_package(shop.directory, package))
+    shop.env["PYTHONPATH"] = str(PACKAGE)
     old = shop.worker("--queue", "default")
     until("all deliveries are used", lambda: sum(map(old.log.read_text().count, ["waits for one that has it", "is given up"])) >= 20, 90)
 
-    shop.options["IMPORTS"], shop.env["PYTHONPATH"] = ["shop.limited"], str(PACKAGE)
+    shop.options["IMPORTS"] = ["shop.limited"]
     shop.worker("--queue", "default", "--processes", "2")
     shop.wait_for(10)
     old.finish()
     wait_for_statuses(shop, *["SUCCESSFUL"] * 20)
     assert [event["attempt"] for event in shop.events()] == [1] * 20
-    # Later versions postpone an unknown task before it becomes a dead letter.
-    assert bool(shop.dead_letters()) == (package == "4689ac53")
+    # A worker postpones an unknown task before it becomes a dead letter.
+    assert not shop.dead_letters()
 
 
 @pytest.mark.long

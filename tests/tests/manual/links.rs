@@ -60,18 +60,12 @@ fn relative_links_and_anchors_resolve() {
     assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
 
-/// The site has only the pages that `SUMMARY.md` lists. For the steps from older releases, it links to the repository.
+/// The site has only the pages that `SUMMARY.md` lists.
 #[test]
 fn the_summary_lists_every_page_of_the_manual() {
     let manual = paths::repository().join("broker/docs");
     let summary = prose(&manual.join("SUMMARY.md"));
-    let mut listed: Vec<_> = links(&summary).chain(["SUMMARY.md"]).map(|link| manual.join(link)).collect();
-    let versions = prose(&manual.join("reference/versions.md"));
-    listed.extend(
-        links(&versions)
-            .filter(|link| link.starts_with("versions/"))
-            .map(|link| manual.join("reference").join(link)),
-    );
+    let listed: Vec<_> = links(&summary).chain(["SUMMARY.md"]).map(|link| manual.join(link)).collect();
     let mut missing = pages();
     missing.retain(|page| page.starts_with(&manual) && !listed.contains(page));
     assert!(missing.is_empty(), "not in SUMMARY.md: {missing:#?}");

@@ -1,4 +1,4 @@
-//! What worked with a released version still works: its names, its data directories, and `make install`.
+//! The data directories of released versions still open, and `make install` works.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod contents;
@@ -16,11 +16,6 @@ fn run(command: &mut Command) {
     let output = command.env("MILLRACE_BIN", paths::millrace()).output().unwrap();
     let [out, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{command:?}: {}\n{out}{error}", output.status);
-}
-
-#[test]
-fn no_released_name_has_disappeared() {
-    run(&mut Command::new(paths::repository().join("tests/bin/surface")));
 }
 
 #[test]

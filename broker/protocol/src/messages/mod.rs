@@ -1,8 +1,7 @@
 //! Kafka's messages. Each file declares the request and the response of one API. Names and meanings of the fields are
 //! those of the protocol guide (`clients/src/main/resources/common/message` in Kafka).
 //!
-//! A released structure gains no fields, because that would break the code that constructs it. A version with new fields
-//! has a file such as `offset_commit_v10.rs`, whose messages also cover all older versions.
+//! The messages of a file such as `offset_commit_v10.rs` also cover all older versions of their API.
 #![allow(missing_docs, reason = "the protocol guide documents each field")]
 
 pub mod add_offsets_to_txn;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::codecs::{kafka_name, messages};
 
-/// The classes of two releases. A released structure keeps the fields of the older one.
+/// The classes of two releases of Kafka.
 const KAFKA: [&str; 2] =
     [include_str!("../golden/fields-4.1.1.txt"), include_str!("../golden/fields-4.4.0.txt")];
 
