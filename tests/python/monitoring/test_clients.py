@@ -117,6 +117,10 @@ def cluster(broker_kind, tmp_path_factory):
             return sum(row["bytes_in"] + row["bytes_out"] > 0 for row in rows) == 5 and any(row["quota"] for row in rows)
 
         until(lambda: f"all applications run: {cluster.clients()}", is_busy, 60, 0.1)
+
+        # kafka-python 2 picks a random partition for each record, and connects to a leader only with the first record for it.
+        ends = lambda: [partition["end"] for partition in json.loads(cluster.run("offsets", "audit", "-o", "json"))]
+        until(lambda: f"kafka-python 2 is connected to all leaders: {ends()}", lambda: all(ends()), 60, 0.2)
         yield cluster
 
 
