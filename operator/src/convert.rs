@@ -5,6 +5,7 @@ mod cluster;
 mod configs;
 mod listeners;
 mod nodes;
+mod selectors;
 mod source;
 #[cfg(test)]
 mod tests;

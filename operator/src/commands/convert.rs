@@ -95,6 +95,10 @@ pub(super) fn run(args: ConvertArgs) -> anyhow::Result<ExitCode> {
             "warning: Strimzi deletes the topic of a KafkaTopic that is removed; annotate the \
              KafkaTopics with strimzi.io/managed=false before you remove them",
         );
+        print_error(
+            "note: unlike Strimzi, Millrace keeps the topic of a Topic that is removed, unless \
+             you set deletionPolicy: Delete",
+        );
     }
     print(std::io::stdout(), &String::from_iter(conversion.manifests.iter().map(|it| to_yaml(&it.value))))?;
     Ok(ExitCode::SUCCESS)

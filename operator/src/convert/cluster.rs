@@ -11,7 +11,7 @@ use super::Severity::{self, Differs, Note};
 use super::listeners::{self, Listeners, Services};
 use super::nodes::Nodes;
 use super::source::Source;
-use super::{Input, configs, unless_empty, user, watched_namespace};
+use super::{Input, configs, selectors, unless_empty, user, watched_namespace};
 use crate::broker_cluster::{migration, names};
 
 const REPLICATION_FACTOR: &str = "default.replication.factor";
@@ -38,6 +38,7 @@ pub(super) fn convert<'a>(kafka: &mut Source<'a>, pools: &mut [Source<'a>], inpu
             format!("clients connect to the Service {service} instead of {old_name}-kafka-bootstrap"),
         );
     }
+    selectors::translate(kafka, pools, &name, &mut spec);
     let has_security = !spec["security"].is_null();
     spec["config"] = configs::of_brokers(kafka, has_security, is_takeover);
     if replicas >= 3 {
@@ -199,7 +200,7 @@ fn security(kafka: &mut Source<'_>, listeners: &Listeners, input: &Input<'_>, ke
     }
     let mut security = json!({
         "anonymous": (!allows_anonymous).then_some("None"),
-        "plaintext": (!listeners.have_plaintext).then_some(false),
+        "plaintext": listeners.have_plaintext,
         "serviceAccountTokens": false,
         "alternativeNames": unless_empty(json!(listeners.alternative_names)),
     });

@@ -12,7 +12,6 @@ const DEFAULT_SIZE: &str = "10Gi";
 /// The fields of `template.pod` that have the same name in `podTemplate`.
 const POD_FIELDS: &str = "affinity tolerations topologySpreadConstraints priorityClassName securityContext imagePullSecrets \
                           terminationGracePeriodSeconds volumes";
-const STRIMZI_LABELS: &str = "it selects labels of Strimzi; select pods by app.kubernetes.io/instance, and component or millrace.dev/pool";
 /// The settings that our pools also have.
 const OF_EACH_POOL: [&str; 4] = ["resources", "affinity", "tolerations", "topologySpreadConstraints"];
 
@@ -215,9 +214,6 @@ impl<'s, 'a> Nodes<'s, 'a> {
             let (first, name) =
                 (first.get_or_insert_with(|| own.clone()), field.rsplit('.').next().unwrap_or(field));
             if *first != own && OF_EACH_POOL.contains(&name) {
-                if own.to_string().contains("strimzi.io/") {
-                    pool.note(&path, STRIMZI_LABELS);
-                }
                 // A pool without the field would inherit it.
                 converted[name] =
                     if own.is_null() { if first.is_array() { json!([]) } else { json!({}) } } else { own };
@@ -248,11 +244,6 @@ impl<'s, 'a> Nodes<'s, 'a> {
             }
         }
         let mut note = |name: &str, message: &str| kafka.note(&format!("template: {name}"), message);
-        for name in ["affinity", "topologySpreadConstraints"] {
-            if pod[name].to_string().contains("strimzi.io/") {
-                note(name, STRIMZI_LABELS);
-            }
-        }
         if pod["securityContext"]["runAsUser"] == 0 {
             pod["securityContext"] = Value::Null;
             note("securityContext", "left out: brokers never run as root");

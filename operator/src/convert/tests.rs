@@ -110,6 +110,113 @@ fn pools_keep_their_roles_disks_and_resources() {
     result.assert_remark("spec.storage", "the largest size");
 }
 
+/// A template whose pods must be on other nodes than those that `selector` selects.
+fn apart_from(selector: &str) -> String {
+    let term = format!("{{labelSelector: {selector}, topologyKey: kubernetes.io/hostname}}");
+    format!(
+        "template: {{pod: {{affinity: {{podAntiAffinity: {{requiredDuringSchedulingIgnoredDuringExecution: [{term}]}}}}}}}}"
+    )
+}
+
+fn anti_affinity(placement: &Value) -> &Value {
+    &placement["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"]
+}
+
+fn one_of(key: &str, values: &str) -> String {
+    format!("{{matchExpressions: [{{key: {key}, operator: In, values: [{values}]}}]}}")
+}
+
+const ALL_NODES: &str = "{matchLabels: {app.kubernetes.io/name: millrace, app.kubernetes.io/instance: new}}";
+
+fn renamed(text: &str) -> Conversion {
+    let options = Options { names: [("main".to_owned(), "new".to_owned())].into(), ..Options::default() };
+    let result = convert(&manifests::parse("test", text).unwrap(), &options);
+    assert!(result.remarks.iter().all(|(severity, _)| *severity == Severity::Note), "{:#?}", result.remarks);
+    result
+}
+
+#[test]
+fn brokers_that_strimzi_keeps_apart_stay_apart() {
+    let by_name = "{matchLabels: {app.kubernetes.io/name: kafka}}";
+    let result = converted(&kafka(PLAIN, &apart_from(by_name)));
+    assert_eq!(anti_affinity(&result.spec(0)["podTemplate"]), &yaml(&by_name.replace("kafka", "millrace")));
+    result.assert_remark("template: affinity", "becomes");
+
+    let of_database = "{matchLabels: {app.kubernetes.io/name: postgres}}";
+    for (selector, expected) in [
+        ("{matchLabels: {strimzi.io/cluster: main}}", ALL_NODES),
+        ("{matchLabels: {app.kubernetes.io/instance: main}}", ALL_NODES),
+        ("{matchLabels: {app.kubernetes.io/part-of: strimzi-main, strimzi.io/kind: Kafka}}", ALL_NODES),
+        (&one_of("strimzi.io/name", "main-kafka, main-zookeeper"), ALL_NODES),
+        ("{matchLabels: {of-resource: a}}", ALL_NODES),
+        ("{matchLabels: {of-template: b}}", "{matchLabels: {of-template: b}}"),
+        (of_database, of_database),
+    ] {
+        let template = apart_from(selector).replace("pod: {", "pod: {metadata: {labels: {of-template: b}}, ");
+        let result = renamed(&kafka(PLAIN, &template).replacen("labels: {", "labels: {of-resource: a, ", 1));
+        assert_eq!(anti_affinity(&result.spec(0)["podTemplate"]), &yaml(expected), "{selector}");
+    }
+}
+
+#[test]
+fn the_selectors_of_pools_select_the_same_pools() {
+    let pool = |name: &str, role: &str, template: &str| {
+        member("KafkaNodePool", name, &format!("replicas: 3, roles: [{role}], storage: {DISK}, {template}"))
+    };
+    let spread = "template: {pod: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule,
+        labelSelector: {matchLabels: {strimzi.io/broker-role: 'true'}}}]}}";
+    let text = [
+        member("Kafka", "main", &format!("kafka: {{listeners: [{PLAIN}]}}")),
+        pool("first", "broker", spread),
+        pool("second", "broker", spread),
+        pool("quorum", "controller", &apart_from("{matchLabels: {strimzi.io/pool-name: quorum}}")),
+    ]
+    .concat();
+    converted(&text);
+
+    let result = renamed(&text);
+
+    let with_quorum = |operator: &str| {
+        let mut selector = yaml(ALL_NODES);
+        selector["matchExpressions"] =
+            json!([{ "key": "millrace.dev/pool", "operator": operator, "values": ["quorum"] }]);
+        selector
+    };
+    let spec = result.spec(0);
+    assert_eq!(spec["podTemplate"]["topologySpreadConstraints"][0]["labelSelector"], with_quorum("NotIn"));
+    assert_eq!(anti_affinity(&spec["pools"][1]), &with_quorum("In"));
+}
+
+#[test]
+fn peers_admit_the_new_pods_and_the_clients_that_strimzi_still_runs() {
+    let peers = "[{podSelector: {matchLabels: {strimzi.io/kind: KafkaConnect}}}, {podSelector: {matchLabels: {strimzi.io/cluster: main}}}";
+    let result = renamed(&kafka(&PLAIN.replace('}', &format!(", networkPolicyPeers: {peers}]}}")), ""));
+    assert_eq!(
+        result.spec(0)["networkPolicy"]["clients"],
+        yaml(&format!("{peers}, {{podSelector: {ALL_NODES}}}]"))
+    );
+}
+
+#[test]
+fn a_selector_that_cannot_be_translated_is_an_error() {
+    let variable =
+        "{name: POOL, valueFrom: {fieldRef: {fieldPath: \"metadata.labels['strimzi.io/pool-name']\"}}}";
+    for (template, cause) in [
+        (apart_from("{matchLabels: {strimzi.io/name: main-zookeeper}}"), "other pods"),
+        (apart_from("{matchLabels: {app.kubernetes.io/name: zookeeper}}"), "other pods"),
+        (apart_from("{matchLabels: {strimzi.io/cluster: other}}"), "other pods"),
+        (apart_from(&one_of("app.kubernetes.io/name", "kafka, postgres")), "other pods"),
+        (apart_from(&one_of("app.kubernetes.io/name", "kafka").replace("In", "NotIn")), "other pods"),
+        (apart_from("{}, matchLabelKeys: [strimzi.io/pool-name]"), "matchLabelKeys"),
+        (format!("template: {{kafkaContainer: {{env: [{variable}]}}}}"), "remove the variable"),
+    ] {
+        let remarks = unchecked(&kafka(PLAIN, &template)).remarks;
+        let is_refusal =
+            |(severity, finding): &Remark| *severity == Severity::Error && finding.message.contains(cause);
+        assert!(remarks.iter().any(is_refusal), "{template}: {remarks:#?}");
+    }
+}
+
 #[test]
 fn a_takeover_keeps_the_listeners_and_rights_and_is_not_paused() {
     let take_over = |listener: &str| {
@@ -235,7 +342,7 @@ fn listeners_in_the_old_form_are_converted() {
 }
 
 #[test]
-fn topics_are_deleted_as_in_strimzi() {
+fn topics_outlive_their_resources() {
     let config = "config: {cleanup.policy: [compact, delete], retention.ms: a week}";
     let unmanaged = member("KafkaTopic", "old", "")
         .replace("labels:", "annotations: {strimzi.io/managed: 'false'}, labels:");
@@ -251,7 +358,7 @@ fn topics_are_deleted_as_in_strimzi() {
         ]
         .concat(),
     );
-    let expected = "{clusterRef: {name: main}, topicName: Orders, partitions: 4, replicationFactor: 3, deletionPolicy: Delete,
+    let expected = "{clusterRef: {name: main}, topicName: Orders, partitions: 4, replicationFactor: 3, deletionPolicy: Retain,
         config: {cleanup.policy: 'compact,delete'}}";
     assert_eq!((result.spec(0), result.differences()), (&yaml(expected), vec![(Deletion, "ms")]));
     assert_eq!(result.spec(1)["deletionPolicy"], "Retain");
@@ -288,7 +395,10 @@ fn users_keep_their_secrets_and_rights() {
         (result.spec(0), result.differences()),
         (&yaml(expected), vec![(Permissions, "3"), (Permissions, "1")])
     );
-    assert_eq!(result.spec(2)["security"]["anonymous"], "None");
+    assert_eq!(
+        result.spec(2)["security"],
+        yaml("{anonymous: None, plaintext: true, serviceAccountTokens: false}")
+    );
 
     let rules = |result: &Conversion| result.spec(1)["acls"].as_array().map(Vec::len);
     assert_eq!(rules(&result), Some(4), "a super user");

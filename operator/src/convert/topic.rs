@@ -20,15 +20,13 @@ pub(super) fn convert(topic: &mut Source<'_>, input: &Input<'_>) -> Option<Value
         topic.reject(Severity::Note, "spec", "skipped: the topic belongs to Kafka or Strimzi itself");
         return None;
     }
-    // Strimzi also deletes a topic that it has adopted, which is not our default.
-    let is_managed = topic.get("metadata.annotations")["strimzi.io/managed"] != "false";
     let spec = json!({
         "clusterRef": input.cluster_ref(topic),
         "topicName": topic.take("spec.topicName"),
         "partitions": topic.take("spec.partitions"),
         "replicationFactor": topic.take("spec.replicas"),
         "config": unless_empty(configs::of_topic(topic)),
-        "deletionPolicy": if is_managed { "Delete" } else { "Retain" },
+        "deletionPolicy": "Retain",
     });
     Some(topic.resource("Topic", spec))
 }

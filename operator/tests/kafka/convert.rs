@@ -47,6 +47,7 @@ fn nothing_is_printed_until_the_differences_are_accepted() {
         "{}",
         converted.err
     );
+    assert!(converted.err.contains("Millrace keeps the topic") && !converted.out.contains("Delete"));
     assert!(!converted.out.contains("my-cluster") && !converted.out.contains("abc"), "{}", converted.out);
     std::fs::write(&file, &converted.out).unwrap();
     assert_eq!(check(&file, &[]).out, "2 resources are valid\n");
