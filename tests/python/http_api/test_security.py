@@ -191,7 +191,7 @@ def test_a_waiting_worker_gets_no_job_after_its_permission_ends(secured):
         assert reply_on(connection).json["records"] == []
 
 
-@pytest.mark.parametrize(("name", "command"), [("deleted", "delete --yes"), ("rotated", "create --replace --close-connections")])
+@pytest.mark.parametrize(("name", "command"), [("deleted", "delete --yes"), ("rotated", "create --replace")])
 def test_a_revoked_password_ends_its_requests_on_every_broker(secured: Cluster, name: str, command: str) -> None:
     worker, receive = new_user(secured, name), f"/queues/{name}/receive"
     secured.ok(f"/topics/{name}", records("before"))

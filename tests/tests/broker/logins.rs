@@ -227,7 +227,7 @@ fn a_new_password_applies_to_new_connections_and_survives_a_restart() {
     let generated = admin("users create a,b=c", "").unwrap();
     let mut open = secured.logged_in("a,b=c", generated.trim());
     assert!(admin("users create a,b=c", "").unwrap_err().contains("already exists"));
-    admin("users create a,b=c --replace --password-file -", "новый пароль\n").unwrap();
+    admin("users create a,b=c --replace --keep-connections --password-file -", "новый пароль\n").unwrap();
     assert!(open.is_ready() && can_log_in("a,b=c", "новый пароль") && !can_log_in("a,b=c", generated.trim()));
 
     let add = "kafka-configs --alter --user tool --add-config SCRAM-SHA-256=[password=x],SCRAM-SHA-512=[iterations=8192,password=x]";

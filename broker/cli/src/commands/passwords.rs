@@ -27,11 +27,14 @@ pub(super) struct CreateArgs {
     /// Read the password from this file, or from standard input with -; by default one is generated
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Replace the password if the user exists
+    /// Replace the password if the user exists, and close its open connections
     #[arg(long)]
     replace: bool,
-    /// Also close the user's open connections, as after a leak
+    /// With --replace: keep the open connections, as in a routine rotation
     #[arg(long, requires = "replace")]
+    keep_connections: bool,
+    /// With --replace: fail if the user does not exist, so that a misspelled name cannot leave a leaked password in use
+    #[arg(long, requires = "replace", conflicts_with = "keep_connections")]
     close_connections: bool,
 }
 
@@ -84,12 +87,12 @@ pub(super) async fn create(
     args: CreateArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let CreateArgs { name, password_file, replace, close_connections } = args;
-    if !replace && users(session).await?.iter().any(|user| user.name == name) {
+    let CreateArgs { name, password_file, replace, keep_connections, close_connections } = args;
+    let exists = users(session).await?.iter().any(|user| user.name == name);
+    if exists && !replace {
         return Err(Failure::new(format!("user {name} already exists")).hint("--replace sets a new password"));
     }
-    // With a misspelled name, a leaked password would seem to be revoked.
-    if close_connections && users(session).await?.iter().all(|user| user.name != name) {
+    if close_connections && !exists {
         return Err(
             Failure::new(format!("user {name} does not exist")).hint("`millrace users list` shows the users")
         );
@@ -100,7 +103,7 @@ pub(super) async fn create(
     };
     for hash in ScramHash::ALL {
         // Only the last change closes connections, because this command may use one of them.
-        let closes_connections = close_connections && ScramHash::ALL.last() == Some(&hash);
+        let closes_connections = exists && !keep_connections && ScramHash::ALL.last() == Some(&hash);
         let salted =
             SaltedPassword::replacement(hash, &password, closes_connections).map_err(Failure::new)?;
         session.admin().set_password(&name, &salted).await?;
@@ -111,11 +114,20 @@ pub(super) async fn create(
         screen.json(
             &json!({"name": name, "mechanisms": ScramHash::ALL.map(ScramHash::name), "password": generated}),
         );
-    } else if let Some(password) = generated {
-        screen.note(format!("User {name} has this password. It cannot be shown again."));
-        screen.line(password);
+        return Ok(());
+    }
+    // With a misspelled name, a leaked password must not seem to be replaced.
+    let result = if exists {
+        format!("Replaced the password of user {name}.")
     } else {
-        screen.line(format!("Set the password of user {name}."));
+        format!("Created user {name}.")
+    };
+    match generated {
+        Some(password) => {
+            screen.note(format!("{result} This password cannot be shown again."));
+            screen.line(password);
+        }
+        None => screen.line(result),
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ pub struct UsersArgs {
 #[derive(Debug, Clone, Subcommand)]
 enum Action {
     /// Create a user with a password, for SCRAM and PLAIN
-    #[command(after_help = examples!["millrace users create billing", "millrace users create billing --replace --password-file -"])]
+    #[command(after_help = examples!["millrace users create billing", "millrace users create billing --replace", "millrace users create billing --replace --keep-connections --password-file -"])]
     Create(passwords::CreateArgs),
     /// Delete the password of a user, and close its connections
     #[command(after_help = examples!["millrace users delete billing"])]

@@ -20,7 +20,7 @@ fn open(at: SocketAddr, mechanism: &str, user: &str, password: &str) -> Connecti
 }
 
 #[test]
-fn a_deletion_closes_connections_and_a_rotation_does_on_request() {
+fn a_deletion_closes_connections_and_a_replacement_does_unless_it_keeps_them() {
     let secured = Secured::start(&[ALL_MECHANISMS]);
     let open_all =
         |password: &str| MECHANISMS.map(|mechanism| open(secured.sasl, mechanism, "jörg", password));
@@ -28,14 +28,23 @@ fn a_deletion_closes_connections_and_a_rotation_does_on_request() {
     secured.broker.create_topic("empty", &[]);
 
     let mut first = open_all(&admin(secured.sasl, "users create jörg"));
-    let mut second = open_all(&admin(secured.sasl, "users create jörg --replace"));
+    let mut second = open_all(&admin(secured.sasl, "users create jörg --replace --keep-connections"));
     assert!(first.iter_mut().all(Connection::is_ready));
 
     let misspelled = "users create jorg --replace --close-connections";
     let error = run(secured.sasl, [SCRAM, "admin", "admin-secret"], misspelled, "").unwrap_err();
     assert!(error.contains("user jorg does not exist"), "{error}");
 
-    let mut third = open_all(&admin(secured.sasl, "users create jörg --replace --close-connections"));
+    assert!(!admin(secured.sasl, "users list").contains("jorg"));
+    let created = run(
+        secured.sasl,
+        [SCRAM, "admin", "admin-secret"],
+        "users create jorg --replace --password-file -",
+        "x",
+    );
+    assert_eq!(created.unwrap(), "Created user jorg.\n");
+
+    let mut third = open_all(&admin(secured.sasl, "users create jörg --replace"));
     first.iter_mut().chain(&mut second).for_each(Connection::wait_until_closed);
     assert!(third.iter_mut().all(Connection::is_ready));
 
