@@ -25,6 +25,7 @@ pub use admin::{
     plan_drain, plan_moves, plan_rebalance, types::*,
 };
 pub use admin::{Compared, Comparison, Difference, plan_migration};
+pub use admin::{DEFAULT_RETENTION_MS, RecordsAtRisk, retention_in_ms, retention_setting};
 pub use admin::{RegistryRefusal, subject_in_path};
 pub use admin::{ShareGroupOffsets, ShareOffset};
 pub use backoff::Backoff;

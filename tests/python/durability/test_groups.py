@@ -530,12 +530,12 @@ def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) 
     for partition in range(3):
         brokers.write(name, partition, "unread", 100, size=1000)
     assert brokers.group(name)["partitions_at_risk"] == 0
-    brokers.run(f"config set topic {name} " + {"bytes": "retention.bytes=110000", "ms": "retention.ms=80000"}[limit])
+    brokers.run(f"config set topic {name} --yes " + {"bytes": "retention.bytes=110000", "ms": "retention.ms=80000"}[limit])
     brokers.shows(name, "partitions_at_risk", AT_RISK, 3)
     assert f"will soon delete records that group {name} has not read" in brokers.run("cluster health --wait 100s").stdout
     assert brokers.metric(LOST, name) == 0
 
-    brokers.run(f"config set topic {name} retention.ms=1")
+    brokers.run(f"config set topic {name} retention.ms=1 --yes")
     brokers.shows(name, "lost_records", LOST, 300)
     brokers.run(f"groups reset {name} --to latest --yes")
     brokers.brokers[brokers.group(name)["coordinator"]].kill()

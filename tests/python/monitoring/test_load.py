@@ -38,7 +38,7 @@ def partitions(cluster, topic):
 def test_each_replica_keeps_the_retention_and_little_more(cluster):
     limit = 8 << 20
     millrace(cluster, "topics", "create", "logs")
-    millrace(cluster, "config", "set", "topic", "logs", f"retention.bytes={limit}", "file.delete.delay.ms=0")
+    millrace(cluster, "config", "set", "topic", "logs", f"retention.bytes={limit}", "file.delete.delay.ms=0", "--yes")
 
     millrace(cluster, "produce", "logs", input=("x" * 9_999 + "\n") * 5_000)
 

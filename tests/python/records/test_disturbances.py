@@ -95,7 +95,7 @@ def test_trim_deletes_nothing_if_compaction_changes_its_count(new_broker: Callab
     request.addfinalizer(trim.kill)
     until(trim.log_tail, lambda: len(gate.readers) == 3, 90)
     commands.run("produce counted --key filler", f"{0:600000}\n" * 2)
-    commands.run("config set topic counted cleanup.policy=compact,delete")
+    commands.run("config set topic counted cleanup.policy=compact,delete --yes")
     until("the records are compacted", lambda: len(commands.lines("consume counted --key commit")) == 1, 90)
     gate.opened.set()
     assert trim.wait(90) == 1

@@ -136,7 +136,7 @@ def let_unread_records_expire(app: Application, _: random.Random) -> None:
         app.stop("avro")
         reported = app.groups("avro")["avro"]["lost_records"]
         app.write("events")
-        app.command("config set topic events retention.ms=1")
+        app.command("config set topic events retention.ms=1 --yes")
         app.wait("the events have expired", lambda: all(log["first_offset"] == log["end_offset"] for log in app.partitions("events")))
         app.command("config unset topic events retention.ms")
         lost = app.backlog("avro")

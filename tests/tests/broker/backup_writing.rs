@@ -112,7 +112,7 @@ fn a_copy_of_the_disks_gets_the_backup_only_on_request_and_moves_no_start() {
     production.process.signal(rustix::process::Signal::CONT);
 
     let staging = start_in(staging.path(), &store, &[FAST]);
-    run(&staging, "config set topic orders retention.ms=1").unwrap();
+    run(&staging, "config set topic orders retention.ms=1 --yes").unwrap();
     health_with(&staging, "may have started from copied disks");
     run(&production, "backup now").unwrap();
     health_with(&staging, "another copy of this cluster owns the backup");
@@ -321,7 +321,7 @@ fn a_point_has_the_records_that_only_an_earlier_leader_had_deleted() {
     produce(&broker, 30, now_ms());
     next_point(&broker);
     copy(&broker.data.join("orders-0"), directory.path());
-    run(&broker, "config set topic orders retention.ms=3600000").unwrap();
+    run(&broker, "config set topic orders retention.ms=3600000 --yes").unwrap();
     await_offloaded(&broker);
     next_point(&broker);
     run(&broker, "config set topic orders retention.ms=-1").unwrap();

@@ -141,7 +141,7 @@ fn another_registrys_topic_is_followed_until_it_is_handed_over() {
     run(&broker, hand_over).unwrap();
     assert_eq!(produce(301), ErrorCode::INVALID_TOPIC_EXCEPTION);
     assert_refused(register(api, "a", 0), 422, "needs cleanup.policy=compact");
-    run(&broker, "config set topic _schemas cleanup.policy=compact").unwrap();
+    run(&broker, "config set topic _schemas cleanup.policy=compact --yes").unwrap();
     assert_eq!(register(api, "a", 0), (200, json!({"id": 301})));
 
     run(&broker, "config set broker default schema.registry.mode=follow").unwrap();

@@ -26,7 +26,7 @@ const INTERVALS: [&str; 2] = ["log.retention.check.interval.ms=1000", "log.segme
 fn shorter_retention_frees_disks_that_are_all_full() {
     if network::isolate("full_disks::shorter_retention_frees_disks_that_are_all_full") {
         fill_and_free("full-disks", &INTERVALS, &[], 3, |brokers| {
-            brokers.run_command(1, &format!("config set topic {TOPIC} retention.ms=1000"));
+            brokers.run_command(1, &format!("config set topic {TOPIC} retention.ms=1000 --yes"));
         });
     }
 }

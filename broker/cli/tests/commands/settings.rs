@@ -34,6 +34,29 @@ fn sets_gets_and_unsets_topic_settings() {
 }
 
 #[test]
+fn asks_before_a_setting_deletes_records() {
+    each_broker(|broker| {
+        broker.run("topics create asked -p 1 --config retention.ms=-1").ok();
+        broker.run_with("produce asked", b"one\ntwo\n").ok();
+        for change in ["retention.ms=0", "retention.bytes=0", "cleanup.policy+=compact"] {
+            let refused = broker.run(&format!("config set topic asked {change}")).failed(2);
+            assert!(
+                refused.contains("delete up to 2 records of asked?") && refused.contains("--yes"),
+                "{refused}"
+            );
+        }
+        let dry = broker.run("config set topic asked retention.ms=0 --dry-run");
+        assert!(dry.err.contains("would delete up to 2 records"), "{dry:?}");
+        assert_eq!(broker.run("config get topic asked retention.ms").ok(), "-1\n");
+
+        broker.run("config set topic asked retention.ms=1d retention.bytes=1MiB").ok();
+        broker.run("config unset topic asked retention.ms").ok();
+        broker.run("config set topic asked retention.ms=0 --yes").ok();
+        until_printed(broker, "config get topic asked retention.ms", "0\n");
+    });
+}
+
+#[test]
 fn invalid_settings_are_rejected_with_a_hint() {
     each_broker(|broker| {
         broker.run("topics create untuned -p 1").ok();

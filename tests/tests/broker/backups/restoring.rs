@@ -208,9 +208,9 @@ fn an_undelete_has_its_own_pause_and_keeps_the_old_default_retention() {
     node.ok("config set broker default object.storage.restore.retention.pause.ms=0");
     node.produce(0, 100);
     let time_ms = node.next_point();
-    node.ok("config set broker default log.retention.bytes=0");
+    node.ok("config set broker default log.retention.bytes=0 --yes");
     node.warns(&format!("backup restore orders --as old --at @{time_ms}"), "gets retention.bytes=-1");
-    node.ok("config set topic old retention.ms=1");
+    node.ok("config set topic old retention.ms=1 --yes");
     node.await_retention();
     assert_eq!(node.records("old").len(), 100);
     node.ok("config set broker default object.storage.restore.retention.pause.ms=0");

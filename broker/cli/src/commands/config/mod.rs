@@ -79,9 +79,8 @@ enum ConfigCommand {
         /// One or more KEY=VALUE, with units such as 7d and 10GiB; for lists also KEY+=ENTRY and KEY-=ENTRY
         #[arg(add = completion::settings("="), required = true, value_name = "KEY=VALUE", value_parser = change)]
         changes: Vec<AlterConfigOp>,
-        /// Validate the request without applying it
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        options: ChangeOptions,
     },
     /// Reset settings to their defaults
     #[command(after_help = examples!["millrace config unset topic orders retention.ms"])]
@@ -91,10 +90,19 @@ enum ConfigCommand {
         /// One or more setting names
         #[arg(add = completion::settings(""), required = true, value_name = "KEY")]
         keys: Vec<String>,
-        /// Validate the request without applying it
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        options: ChangeOptions,
     },
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+struct ChangeOptions {
+    /// Validate the request without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before a change of retention or compaction that deletes records at once
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// A topic, group or broker.
@@ -202,12 +210,12 @@ pub(super) async fn run(session: &Session, args: ConfigArgs, screen: &mut Screen
         }
         ConfigCommand::List { .. } | ConfigCommand::Explain { .. } => run_offline(&args, screen),
         ConfigCommand::Get { entity, keys } => get(session, &entity, &keys, screen).await,
-        ConfigCommand::Set { entity, changes, dry_run } => {
-            alter(session, &entity, changes, dry_run, screen).await
+        ConfigCommand::Set { entity, changes, options } => {
+            alter(session, &entity, changes, options, screen).await
         }
-        ConfigCommand::Unset { entity, keys, dry_run } => {
+        ConfigCommand::Unset { entity, keys, options } => {
             let unset = |name| AlterConfigOp { name, op: AlterOp::Delete, value: None };
-            alter(session, &entity, keys.into_iter().map(unset).collect(), dry_run, screen).await
+            alter(session, &entity, keys.into_iter().map(unset).collect(), options, screen).await
         }
     }
 }
@@ -364,15 +372,14 @@ async fn get(
     Ok(())
 }
 
-async fn alter(
+async fn send(
     session: &Session,
     entity: &Entity,
-    changes: Vec<AlterConfigOp>,
-    dry_run: bool,
-    screen: &mut Screen<'_>,
+    changes: &[AlterConfigOp],
+    validate_only: bool,
 ) -> Result<(), Failure> {
-    let request = vec![(entity.resource()?, changes.clone())];
-    for (_, result) in session.admin().incremental_alter_configs(request, dry_run).await? {
+    let request = vec![(entity.resource()?, changes.to_vec())];
+    for (_, result) in session.admin().incremental_alter_configs(request, validate_only).await? {
         let Err(error) = result else { continue };
         let mut failure = entity.failure(session, error).await;
         let settings = describe(session, entity, false).await.unwrap_or_default();
@@ -393,7 +400,31 @@ async fn alter(
         }
         return Err(failure);
     }
+    Ok(())
+}
+
+async fn alter(
+    session: &Session,
+    entity: &Entity,
+    changes: Vec<AlterConfigOp>,
+    ChangeOptions { dry_run, yes }: ChangeOptions,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    send(session, entity, &changes, true).await?;
+    if !yes {
+        let at_risk =
+            session.admin().records_at_risk(&entity.resource()?, &changes).await.map_err(|error| {
+                Failure::with_context("cannot count the records that the change would delete", error)
+                    .hint("pass --yes to change the settings nevertheless")
+            })?;
+        match at_risk {
+            Some(records) if dry_run => screen.warn(format!("the change would delete {records}")),
+            Some(records) => screen.confirm(&format!("delete {records}?"), false)?,
+            None => {}
+        }
+    }
     if !dry_run {
+        send(session, entity, &changes, false).await?;
         wait_until(async || {
             describe(session, entity, false).await.is_ok_and(|settings| is_applied(&settings, &changes))
         })
