@@ -44,7 +44,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A topic of a BrokerCluster. The operator creates or adopts the topic, and keeps its partitions and configs as specified. To rename or move this resource without losing records, apply the new one with the same topicName, then delete the old one.
+        description: A topic of a BrokerCluster. The operator creates or adopts the topic, and keeps its partitions and configs as specified. The records outlive this resource unless deletionPolicy is Delete.
         properties:
           spec:
             description: The desired topic.
@@ -100,11 +100,15 @@ spec:
                 additionalProperties:
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
-                description: Topic configs by Kafka's names, such as retention.ms or cleanup.policy. The operator sets a config back when another client changes it. Configs that are not listed return to the broker's default, except in adopted topics (see status.origin). Configs with the value null, and those in unmanagedConfig, are left alone. Use kubectl apply --server-side for null, because kubectl apply removes it otherwise.
+                description: Topic configs by Kafka's names, such as retention.ms or cleanup.policy. The operator sets a config back when another client changes it. Configs that are not listed return to the broker's default, except in adopted topics (see status.origin), and except for those that protect the jobs of a queue. Configs with the value null, and those in unmanagedConfig, are left alone. Use kubectl apply --server-side for null, because kubectl apply removes it otherwise.
                 maxProperties: 256
                 type: object
+              confirmDeletion:
+                description: Confirms a change of retention or compaction that deletes records at once, such as retention.ms=86400000. Until it names the change, the topic keeps these configs, and the condition Ready has the value to set.
+                maxLength: 1024
+                type: string
               deletionPolicy:
-                description: 'Policy for the topic when this resource is deleted: Delete deletes it with all records, Retain keeps it. Default: Delete if the operator created the topic, Retain if it was adopted (see status.origin). In any case, the topic is kept if another Topic with the same topicName exists or is created within 3 seconds.'
+                description: 'Policy for the topic when this resource is deleted: Retain keeps it, Delete deletes it with all records (default: Retain). The topic is also kept if another Topic with the same topicName exists or is created within 3 seconds, and if the resource is deleted with its definition or its cluster.'
                 enum:
                 - Delete
                 - Retain
@@ -134,7 +138,7 @@ spec:
                 minimum: 1
                 type: integer
               replicationFactor:
-                description: 'Number of replicas of each partition (default: the broker''s default.replication.factor). Cannot exceed the number of brokers. If it changes, replicas are added to existing partitions or removed; the topic is not Ready until new replicas are copied. Replicas of adopted topics (see status.origin) are added, but never removed.'
+                description: 'Number of replicas of each partition (default: the broker''s default.replication.factor). Cannot exceed the number of brokers. If it changes, replicas are added to existing partitions or removed; the topic is not Ready until new replicas are copied. Replicas of adopted topics (see status.origin) are added, but never removed. Without it, a topic that the operator created rises to the cluster''s default, and loses no replica.'
                 format: int32
                 maximum: 32767
                 minimum: 1

@@ -102,7 +102,7 @@ spec:
                 maxItems: 256
                 type: array
               closeConnectionsOnRotation:
-                description: 'Whether a new password closes the connections that have logged in with an earlier one (default: false). Set it before you replace a password that has leaked.'
+                description: 'Whether a new password closes the connections that have logged in with an earlier one (default: true for a generated password, and false with passwordFrom). Set it before you replace a password of passwordFrom that has leaked.'
                 type: boolean
               clusterRef:
                 description: BrokerCluster that the user logs in to. Cannot change.

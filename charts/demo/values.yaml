@@ -20,7 +20,6 @@ cluster:
 topics:
   uploads:
     partitions: 1
-    deletionPolicy: Retain
     config:
       retention.ms: 3600000
       segment.ms: 600000

@@ -9,7 +9,8 @@ spec:
   replicas: 3
   storage:
     size: 1Gi
-  security: {}
+  security:
+    plaintext: false
   objectStorage:
     # A path that no other BrokerCluster uses.
     url: s3://backups/shop
@@ -30,5 +31,4 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   partitions: 3

@@ -77,6 +77,5 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   # No `partitions` here: the mirror follows its source. It also gets the source's retention and compaction, unless
   # `config` has other values.

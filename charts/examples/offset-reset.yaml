@@ -10,7 +10,6 @@ spec:
   topics: [orders]
   maxLag:
     seconds: 120
-  # Remove this field afterwards. Otherwise, a ConsumerGroup that is created again repeats the reset.
   offsetReset:
     # Each id is applied once. For another reset, choose a new id.
     id: replay-1

@@ -39,7 +39,6 @@ spec:
   clusterRef:
     name: shared
     namespace: streaming
-  deletionPolicy: Retain
   partitions: 2
 ---
 # A client that writes one record. It fails and restarts until the broker runs.

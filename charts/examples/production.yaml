@@ -60,8 +60,6 @@ spec:
     name: main
   # Can be raised, but not lowered.
   partitions: 6
-  # Deleting this resource keeps the topic and its records.
-  deletionPolicy: Retain
   config:
     # Records are deleted after 7 days, or when their partition exceeds 2 GiB.
     retention.ms: 604800000

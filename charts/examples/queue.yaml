@@ -6,7 +6,6 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   partitions: 1
   config:
     # Unfinished jobs do not expire. At 1 GiB of them, a partition refuses new ones.
@@ -20,7 +19,6 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   partitions: 1
   config:
     errors.deadletterqueue.group.enable: true

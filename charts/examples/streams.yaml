@@ -28,6 +28,5 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   config:
     cleanup.policy: compact

@@ -7,7 +7,6 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
   # The minimum.
   partitions: 2
   autoscaling:

@@ -24,7 +24,6 @@ metadata:
 spec:
   clusterRef:
     name: main
-  deletionPolicy: Retain
 ---
 # A client that writes one record. It starts when the operator has created the Secret billing-kafka.
 apiVersion: v1

@@ -20,7 +20,7 @@ operator:
   # takes over when the first one is uninstalled or has been down for 20 minutes.
   #
   # Before you remove a namespace from the list, delete its Topics, ConsumerGroups and Users. Otherwise the operator's finalizer
-  # keeps Users, Topics except with deletionPolicy: Retain, and ConsumerGroups with deletionPolicy: Delete. To remove the finalizers
+  # keeps Users, and the resources with deletionPolicy: Delete. To remove the finalizers
   # later, run this program, which is in the image, as a user who can list and patch these resources. Topics and users remain in Kafka:
   #   millrace-operator clean-up --keep-lease --watch-namespaces=NAMESPACE
   watchNamespaces: []
@@ -89,7 +89,7 @@ cluster:
   # Whether the release has a cluster (default: no). An upgrade with false deletes it. An upgrade that only omits the value is refused.
   # enabled: true
   name: main
-  # See kubectl explain brokercluster.spec.
+  # It needs storage, or temporary: true. See kubectl explain brokercluster.spec.
   spec: {}
     # replicas: 3
     # storage:
@@ -103,18 +103,16 @@ cluster:
     # The HTTP API for records and queues, on port 8081 of the bootstrap Service.
     # http: {}
   security:
-    # Whether the cluster has TLS, logins and ACLs. Clients without a login keep their access to topics until you set
-    # plaintext: false. The other fields are those of kubectl explain brokercluster.spec.security.
+    # Whether the cluster has TLS, logins and ACLs. Also set plaintext: false to close port 9092, or true to let clients without
+    # a login use all topics there. The other fields are those of kubectl explain brokercluster.spec.security.
     enabled: false
     # plaintext: false
 
-# Topics of this cluster by name. The values are specs without clusterRef; see kubectl explain topic.spec. If you remove a topic
-# here, the next helm upgrade deletes it with all its records, except with deletionPolicy: Retain. So does helm rollback to a
-# revision without the topic.
+# Topics of this cluster by name. The values are specs without clusterRef; see kubectl explain topic.spec. A topic that you remove
+# here keeps its records, unless it has deletionPolicy: Delete.
 topics: {}
   # orders:
   #   partitions: 4
-  #   deletionPolicy: Retain
   #   config:
   #     retention.ms: 604800000
   #   # Brings the topic back from the cluster's backup if it is missing.
@@ -136,6 +134,8 @@ users: {}
   #       group: billing
 
 metrics:
+  # Namespaces whose pods may read the brokers' metrics, besides the clients of each cluster; "*" means all.
+  scrapeNamespaces: [monitoring]
   # PodMonitors for the Prometheus operator, which must be installed first.
   podMonitor:
     enabled: false

@@ -12,8 +12,14 @@ use crate::{
 };
 
 const NEEDS_SECURITY: &str = "without spec.security, connections are neither encrypted nor authenticated, so anyone who can \
-                              reach a listener can read, write and delete all topics; add security: {}, or set insecure: true \
-                              to accept that";
+                              reach a listener can read, write and delete all topics; add security: {plaintext: false}, or \
+                              set insecure: true to accept that";
+/// Why a new cluster with neither `storage` nor `temporary` is refused.
+pub const NEEDS_STORAGE: &str = "a new cluster must say where its records are: add storage: {size: 10Gi} to the spec, or \
+                                 temporary: true to lose all records at each restart and upgrade";
+/// Why new security without `plaintext` is refused.
+pub const NEEDS_PLAINTEXT: &str = "security must say whether port 9092 stays open: set plaintext: false to close it, or \
+                                   plaintext: true to let clients without a login use all topics there";
 
 /// The desired cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -48,7 +54,11 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
     // Brokers that have never joined have no data, so an increase can be taken back.
     validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) + (has(self.spec.pools) ? self.spec.pools.map(one, !has(one.roles) || 'Broker' in one.roles ? one.replicas : 0).sum() : 0) >= [3, (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) + (has(oldSelf.spec.pools) ? oldSelf.spec.pools.map(one, !has(one.roles) || 'Broker' in one.roles ? one.replicas : 0).sum() : 0), has(oldSelf.status) && has(oldSelf.status.joinedReplicas) ? oldSelf.status.joinedReplicas : 3].min()")
         .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".spec.replicas"),
-    // For a new resource, which has no status. A rule of the spec applies to changes.
+    // These three are for a new resource, which has no status. Rules of the spec apply to changes.
+    validation = Rule::new("has(self.spec.storage) || (has(self.spec.temporary) && self.spec.temporary) || (has(self.status) && has(self.status.conditions))")
+        .message(NEEDS_STORAGE).field_path(".spec.storage"),
+    validation = Rule::new("!has(self.spec.security) || has(self.spec.security.plaintext) || (has(self.status) && has(self.status.conditions))")
+        .message(NEEDS_PLAINTEXT).field_path(".spec.security.plaintext"),
     validation = Rule::new("has(self.spec.security) || !has(self.spec.listeners) || self.spec.listeners.all(one, has(one.insecure) && one.insecure) || (has(self.status) && (has(self.status.conditions) || has(self.status.listeners)))")
         .message(NEEDS_SECURITY).field_path(".spec.listeners"),
     validation = Rule::new("has(self.spec.security) || !has(oldSelf.spec.security) || !has(oldSelf.status) || !has(oldSelf.status.security) || oldSelf.status.security.phase in ['Preparing', 'AcceptingTls']")
@@ -81,6 +91,10 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
 )]
 #[x_kube(validation = Rule::new("has(oldSelf.storage) == has(self.storage)")
     .message("storage cannot be added or removed; create a new BrokerCluster instead").field_path(".storage"))]
+#[x_kube(validation = Rule::new("!has(self.storage) || !has(self.temporary) || !self.temporary")
+    .message("set storage or temporary, not both").field_path(".temporary"))]
+#[x_kube(validation = Rule::new("!has(self.security) || has(self.security.plaintext) || has(oldSelf.security)")
+    .message(NEEDS_PLAINTEXT).field_path(".security.plaintext"))]
 #[x_kube(validation = Rule::new("(has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))")
     .message("migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration").field_path(".migration"))]
 #[x_kube(validation = Rule::new("!has(oldSelf.inherited) || !has(oldSelf.inherited.authorization) || (has(self.inherited) && has(self.inherited.authorization)) || (has(self.migration) && has(self.migration.authorization))")
@@ -127,7 +141,7 @@ pub struct BrokerClusterSpec {
     /// removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have
     /// three replicas, and records are acknowledged when two replicas have them (default.replication.factor
     /// and min.insync.replicas), unless config has other values. Existing topics keep their number of
-    /// replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three
+    /// replicas, unless a Topic without replicationFactor has created them. The first brokers are also the controllers: one, three
     /// in a cluster of three or four brokers, and five in a larger one. With a pool that has the role Controller,
     /// it can be 0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -154,10 +168,13 @@ pub struct BrokerClusterSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Volumes of the brokers. Without them, all records are lost when a broker's pod is replaced: after an
-    /// upgrade, a config change, or when its node is drained. Cannot be added later.
+    /// Volumes of the brokers. Required unless the cluster is temporary, and cannot be added later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageSpec>,
+    /// Whether a single broker runs without volumes (default: false). All records are then lost when its pod is replaced:
+    /// after an upgrade, a config change, or when its node is drained.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub temporary: Option<bool>,
     /// Listeners for clients outside Kubernetes. Clients inside connect to
     /// NAME-bootstrap.NAMESPACE.svc. With security, a listener requires TLS and a login; without, it needs
     /// insecure: true.
@@ -167,9 +184,9 @@ pub struct BrokerClusterSpec {
     #[x_kube(validation = Rule::new("self.all(one, self.exists_one(other, other.port == one.port))")
         .message("the ports of listeners must be different"))]
     pub listeners: Option<Vec<Listener>>,
-    /// Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over
+    /// Encryption, logins and permissions; `security: {plaintext: false}` is enough (default: none). Clients then log in over
     /// TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User.
-    /// Port 9092 stays open. Adding it to a running cluster restarts the brokers three or four times, and deletes the
+    /// Adding it to a running cluster restarts the brokers three or four times, and deletes the
     /// existing users and ACLs. Cannot be removed afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecuritySpec>,
@@ -193,6 +210,11 @@ pub struct BrokerClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::configs")]
     pub config: Option<BTreeMap<String, Scalar>>,
+    /// Confirms a change of the default retention or compaction that deletes records at once, such as
+    /// log.retention.ms=86400000. Until it names the change, the spec is not applied, and the condition Ready has the value to set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub confirm_deletion: Option<String>,
     /// Resource requests and limits of each broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourcesSpec>,
@@ -299,9 +321,10 @@ pub struct NetworkPolicySpec {
     /// connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// Peers that may connect to port 9092, to the HTTP API and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the
+    /// Peers that may connect to port 9092, to the metrics, to the HTTP API and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the
     /// cluster's namespace and of allowedNamespaces). The brokers and the operator can always connect. The
-    /// ports of other listeners and of metrics are open to all, and ports 9093 and 9193 to all pods.
+    /// ports of other listeners are open to all, and ports 9093 and 9193 to all pods. The metrics are also open to the
+    /// namespaces in the chart's value metrics.scrapeNamespaces.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",

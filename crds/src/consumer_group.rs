@@ -157,8 +157,8 @@ pub struct LagLimits {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OffsetReset {
-    /// Id of this reset. To reset the offsets again, set a new id. Remove offsetReset after it has completed:
-    /// applied ids are kept only in the status, so a ConsumerGroup that is created again repeats the reset.
+    /// Id of this reset. To reset the offsets again, set a new id. The group keeps the last id, so a
+    /// ConsumerGroup that is created again does not repeat the reset.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[a-zA-Z0-9._:-]+$"))]
     pub id: String,
     /// Target position: exactly one of position, timestamp, offset and shiftBy.

@@ -26,8 +26,8 @@ mod volume;
 mod yaml;
 
 pub use broker_cluster::{
-    BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerStatus, MetricsSpec, NetworkPolicySpec,
-    RackSpec, ResourcesSpec, StorageSpec,
+    BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerStatus, MetricsSpec, NEEDS_PLAINTEXT,
+    NEEDS_STORAGE, NetworkPolicySpec, RackSpec, ResourcesSpec, StorageSpec,
 };
 pub use cluster_ref::ClusterRef;
 pub use condition::{Condition, ConditionStatus};

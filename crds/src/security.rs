@@ -12,14 +12,18 @@ pub const REPLACE_CA_ANNOTATION: &str = "millrace.dev/replace-ca";
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.clusterCaSecret) || !has(self.usersCaSecret) || self.clusterCaSecret != self.usersCaSecret")
     .message("brokers and users need different CAs").field_path(".usersCaSecret"))]
+#[x_kube(validation = Rule::new("has(self.plaintext) || !has(oldSelf.plaintext) || oldSelf.plaintext")
+    .message("without plaintext: false, port 9092 would open again; keep that line, or set plaintext: true").field_path(".plaintext"))]
+#[x_kube(validation = Rule::new("has(self.anonymous) || !has(oldSelf.anonymous) || oldSelf.anonymous == 'Topics'")
+    .message("without anonymous: None, clients without a login could use all topics; keep that line, or set anonymous: Topics").field_path(".anonymous"))]
 pub struct SecuritySpec {
     /// What clients may do without a login, on port 9092 and on listeners with insecure: true. Topics (the
     /// default): everything with topics, groups and transactions, but not change users, ACLs or brokers. None:
     /// nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<AnonymousAccess>,
-    /// Whether port 9092 is open, which has neither encryption nor logins (default: true). A change restarts
-    /// the brokers.
+    /// Whether port 9092 is open, which has neither encryption nor logins. Required in a new cluster, and when
+    /// security is added; a running cluster without it keeps the port open. A change restarts the brokers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plaintext: Option<bool>,
     /// Whether clients can log in with the token of a ServiceAccount for the audience millrace (default: true).

@@ -23,7 +23,7 @@ use crate::{ClusterRef, Condition, Scalar, TopicRestore};
     status = "TopicStatus",
     derive = "PartialEq",
     derive = "Default",
-    doc = "A topic of a BrokerCluster. The operator creates or adopts the topic, and keeps its partitions and configs as specified. To rename or move this resource without losing records, apply the new one with the same topicName, then delete the old one.",
+    doc = "A topic of a BrokerCluster. The operator creates or adopts the topic, and keeps its partitions and configs as specified. The records outlive this resource unless deletionPolicy is Delete.",
     validation = Rule::new(
         "(has(self.spec.topicName) ? self.spec.topicName : self.metadata.name) == \
          (has(oldSelf.spec.topicName) ? oldSelf.spec.topicName : oldSelf.metadata.name)"
@@ -82,14 +82,15 @@ pub struct TopicSpec {
     /// Number of replicas of each partition (default: the broker's default.replication.factor). Cannot
     /// exceed the number of brokers. If it changes, replicas are added to existing partitions or removed; the
     /// topic is not Ready until new replicas are copied. Replicas of adopted topics (see status.origin) are
-    /// added, but never removed.
+    /// added, but never removed. Without it, a topic that the operator created rises to the cluster's default,
+    /// and loses no replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 32_767))]
     pub replication_factor: Option<i32>,
     /// Topic configs by Kafka's names, such as retention.ms or cleanup.policy. The operator sets a config
     /// back when another client changes it. Configs that are not listed return to the broker's default,
-    /// except in adopted topics (see status.origin). Configs with the value null, and those in
-    /// unmanagedConfig, are left alone. Use kubectl apply --server-side for null, because kubectl apply
+    /// except in adopted topics (see status.origin), and except for those that protect the jobs of a queue.
+    /// Configs with the value null, and those in unmanagedConfig, are left alone. Use kubectl apply --server-side for null, because kubectl apply
     /// removes it otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::nullable_configs")]
@@ -99,10 +100,14 @@ pub struct TopicSpec {
     #[schemars(length(max = 256), inner(length(min = 1, max = 249)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub unmanaged_config: Option<Vec<String>>,
-    /// Policy for the topic when this resource is deleted: Delete deletes it with all records, Retain keeps
-    /// it. Default: Delete if the operator created the topic, Retain if it was adopted (see status.origin).
-    /// In any case, the topic is kept if another Topic with the same topicName exists or is created within
-    /// 3 seconds.
+    /// Confirms a change of retention or compaction that deletes records at once, such as retention.ms=86400000.
+    /// Until it names the change, the topic keeps these configs, and the condition Ready has the value to set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub confirm_deletion: Option<String>,
+    /// Policy for the topic when this resource is deleted: Retain keeps it, Delete deletes it with all records
+    /// (default: Retain). The topic is also kept if another Topic with the same topicName exists or is created
+    /// within 3 seconds, and if the resource is deleted with its definition or its cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
     /// Limits for adding partitions automatically (default: disabled). Partitions are never removed. Note

@@ -72,8 +72,8 @@ pub struct UserSpec {
     /// it, and follows its changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_from: Option<PasswordSource>,
-    /// Whether a new password closes the connections that have logged in with an earlier one (default: false). Set it
-    /// before you replace a password that has leaked.
+    /// Whether a new password closes the connections that have logged in with an earlier one (default: true for a
+    /// generated password, and false with passwordFrom). Set it before you replace a password of passwordFrom that has leaked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_connections_on_rotation: Option<bool>,
     /// Name of the Secret that the operator writes for clients (default: NAME-kafka). Cannot change.

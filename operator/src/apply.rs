@@ -26,8 +26,9 @@ use crate::manifests;
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_paused};
 use crate::schema::validate::ValidatedSchema;
-use crate::topic::apply::{ApplyOutcome, apply_with_warnings, rejections};
+use crate::topic::apply::{ApplyOutcome, apply, rejections};
 use crate::topic::plan::{TopicChange, plan};
+use crate::topic::status::StatusInput;
 use crate::topic::{self, ValidatedTopic};
 
 mod diff;
@@ -207,29 +208,27 @@ impl Applier<'_> {
             would_change: self.dry_run && !plan.changes.is_empty(),
         };
         if self.dry_run && !plan.changes.is_empty() {
-            let mut problems = rejections(self.monitor.admin(), &topic.name, &plan).await?;
+            let mut problems = rejections(self.monitor.admin(), topic, &plan).await?;
             problems.extend_from_slice(&plan.problems);
             return Ok(match Problem::combined(&problems) {
                 Some(problem) => row(false, problem.reason, problem.message),
                 None => row(false, WOULD_CHANGE, String::new()),
             });
         }
-        let (mut outcome, restore_warnings) = match self.dry_run || is_refused {
-            true => (
-                ApplyOutcome { topic: current, problems: plan.problems.clone(), ..ApplyOutcome::default() },
-                Vec::new(),
-            ),
-            false => apply_with_warnings(self.monitor, topic, current, origin, None, VISIBLE_TIMEOUT).await,
+        let mut outcome = match self.dry_run || is_refused {
+            true => {
+                ApplyOutcome { topic: current, problems: plan.problems.clone(), ..ApplyOutcome::default() }
+            }
+            false => apply(self.monitor, topic, current, origin, None, VISIBLE_TIMEOUT).await,
         };
         if let Some(error) = outcome.error.take() {
             return Err(error);
         }
-        let stats = self.monitor.topic_stats(&topic.name);
-        let input =
-            topic::status::StatusInput { name: &topic.name, generation: None, stats, outcome: &outcome };
-        let (before, now) = (TopicStatus::default(), Timestamp::now());
-        let mut status = topic::status::status(&before, &input, now);
-        topic::status::set_restored(&mut status, &before, topic.restore_from.is_some(), &outcome, now);
+        let input = StatusInput {
+            has_source: topic.restore_from.is_some(),
+            ..StatusInput::new(&topic.name, &outcome)
+        };
+        let status = topic::status::status(&TopicStatus::default(), &input, Timestamp::now());
         let ready = &status.conditions[0];
         let is_ready = ready.status == ConditionStatus::True;
         let (partitions, replicas) = (status.partitions.unwrap_or(0), status.replication_factor.unwrap_or(0));
@@ -240,7 +239,7 @@ impl Applier<'_> {
         if find(&status.conditions, RESTORED).is_some_and(|it| it.reason == topic::status::TOPIC_EXISTS) {
             detail.push_str("; restoreFrom has no effect, because the topic exists");
         }
-        detail.extend(restore_warnings.iter().flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
+        detail.extend(outcome.warnings.iter().flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
         if let Some(mirroring) =
             outcome.topic.as_deref().filter(|topic| topic.is_mirror()).and_then(topic::mirror::condition)
         {

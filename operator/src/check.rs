@@ -162,7 +162,11 @@ impl Checker {
             findings.extend(
                 duplicates.into_iter().map(|(field, message)| Finding::new(manifest, field, message)),
             );
-            let old = old.map(without_nulls);
+            let (old, mut value) = (old.map(without_nulls), value);
+            // The rules for new resources know them by their missing conditions.
+            if old.is_some() && value["status"].is_null() {
+                value["status"] = json!({ "conditions": [] });
+            }
             let result = CelValidator::new().validate_compiled(&kind.rules, &value, old.as_ref());
             let errors = result.err().into_iter().flat_map(|errors| errors.into_vec());
             findings.extend(errors.map(|error| {

@@ -130,10 +130,11 @@ pub(crate) fn replace_condition(
     type_: &str,
     new: Option<Condition>,
     generation: Option<i64>,
+    now: Timestamp,
 ) {
     let index = conditions.iter().position(|condition| condition.type_ == type_);
     let range = index.map_or(conditions.len()..conditions.len(), |index| index..index + 1);
-    conditions.splice(range, set_conditions(before, Vec::from_iter(new), generation, Timestamp::now()));
+    conditions.splice(range, set_conditions(before, Vec::from_iter(new), generation, now));
 }
 
 /// Replaces some conditions of a status, as [`merge_conditions`].

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::error::{ReconcileError, has_code, ignore_not_found, is_namespace_terminating};
 use crate::api::watches::{self, Guarded};
-use crate::api::{finalizer, namespaced, status};
+use crate::api::{events, finalizer, namespaced, status};
 use crate::conditions::{
     BROKER_ERROR, CLUSTER_NOT_READY, CLUSTER_RESTORING, PAUSED, READY, condition, find, has_new_reason,
     is_false, is_true, merge_conditions, update_conditions,
@@ -228,7 +228,7 @@ impl<'a, C: Controller> Reconciler<'a, C> {
         key: &ObjectKey,
         object: &'a Guarded<C::Resource>,
     ) -> Result<Action, ReconcileError> {
-        let (kind, context) = (C::Resource::KIND, controller.context());
+        let context = controller.context();
         if let Some(owner) = context.namespace_owners.other(&key.namespace).await? {
             let note = context.namespace_owners.explain(&key.namespace, &owner);
             warn_once::<C>(context, key, &object.meta().clone(), "ManagedByAnother", note).await;
@@ -238,7 +238,6 @@ impl<'a, C: Controller> Reconciler<'a, C> {
             Ok(object) => object,
             Err(invalid) => return report_invalid::<C>(context, key, object, &invalid.error).await,
         };
-        context.objects.update(kind, key, |state| state.clear_warning());
         let status = context.objects.current_status(object);
         let mut reconciler = Self { controller, context, key: key.clone(), object, status };
         let result = if is_deleted(object) {
@@ -325,13 +324,22 @@ impl<'a, C: Controller> Reconciler<'a, C> {
     }
 
     pub async fn event(&self, reason: &str, note: String) {
-        let regarding = reference::<C>(&self.key, self.object.meta());
-        self.context.events.publish(EventType::Normal, &regarding, reason, note).await;
+        self.context.events.publish(EventType::Normal, &self.reference(), reason, note).await;
     }
 
     pub async fn warn(&self, reason: &str, note: String) {
-        let regarding = reference::<C>(&self.key, self.object.meta());
-        self.context.events.publish(EventType::Warning, &regarding, reason, note).await;
+        self.context.events.publish(EventType::Warning, &self.reference(), reason, note).await;
+    }
+
+    pub(crate) async fn publish(&self, events: Vec<events::Event>) {
+        for events::Event { is_warning, reason, note } in events {
+            let type_ = if is_warning { EventType::Warning } else { EventType::Normal };
+            self.context.events.publish(type_, &self.reference(), &reason, note).await;
+        }
+    }
+
+    fn reference(&self) -> ObjectReference {
+        reference(C::Resource::KIND, &self.key, self.object.meta().uid.clone())
     }
 
     /// Emits a warning for a condition that is not True and has a new reason.
@@ -344,8 +352,8 @@ impl<'a, C: Controller> Reconciler<'a, C> {
     }
 }
 
-/// For resources without a usable status: every attempt would emit the Event again.
-async fn warn_once<C: Controller>(
+/// For a warning that no condition records. It is repeated only when Kubernetes is about to delete its Event.
+pub(crate) async fn warn_once<C: Controller>(
     context: &Context,
     key: &ObjectKey,
     meta: &ObjectMeta,
@@ -353,17 +361,19 @@ async fn warn_once<C: Controller>(
     note: String,
 ) {
     if context.objects.update(C::Resource::KIND, key, |state| state.is_due(&note)) {
-        context.events.publish(EventType::Warning, &reference::<C>(key, meta), reason, note).await;
+        let regarding = reference(C::Resource::KIND, key, meta.uid.clone());
+        context.events.publish(EventType::Warning, &regarding, reason, note).await;
     }
 }
 
-fn reference<C: Controller>(key: &ObjectKey, meta: &ObjectMeta) -> ObjectReference {
+/// The resource that an Event is about.
+pub(crate) fn reference(kind: &str, key: &ObjectKey, uid: Option<String>) -> ObjectReference {
     ObjectReference {
         api_version: Some(millrace_crds::API_VERSION.to_owned()),
-        kind: Some(C::Resource::KIND.to_owned()),
+        kind: Some(kind.to_owned()),
         namespace: Some(key.namespace.clone()),
         name: Some(key.name.clone()),
-        uid: meta.uid.clone(),
+        uid,
         ..ObjectReference::default()
     }
 }

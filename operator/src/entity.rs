@@ -1,26 +1,25 @@
 //! The controller of Topics, ConsumerGroups and Schemas. Each resource manages an entity of a Kafka cluster: a topic,
 //! a group or a subject. The deletion policy decides whether the entity is deleted together with the resource.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::Namespace;
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::controller::Action;
-use kube::{Api, ResourceExt};
+use kube::runtime::events::EventType;
 use millrace_client::{Admin, ClientError};
-use millrace_crds::BrokerCluster;
+use millrace_crds::{BrokerCluster, DeletionPolicy};
 use millrace_metadata::acls::ResourceKind;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
-use crate::api::error::{ReconcileError, has_code};
+use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{CLUSTER_NOT_READY, CLUSTER_RESTORING, READY, RESOURCE_CONFLICT, find, is_false};
 use crate::context::Context;
-use crate::controller::{Controller, Reconciler};
+use crate::controller::{Controller, Reconciler, reference};
 use crate::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
@@ -29,17 +28,14 @@ use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_
 use crate::status_rate_limit::{Figures, RateLimiter, can_wait};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 
-/// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
-/// moments before it creates the new one, which then takes over the topic or group.
-pub const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
-/// How long a cleanup that fails may delay the deletion of its namespace. The operator or a broker restarts in this time.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Requeue delay while a cluster has not responded yet. Its first response queues the resource earlier.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(60);
 /// Requeue delay while it is unknown whether a cluster is being restored.
 const BACKUP_WAIT: Duration = Duration::from_secs(5);
 /// Requeue delay of a refused resource while another one has its name. No event reports that the other is refused too.
 const RIVAL_WAIT: Duration = Duration::from_secs(15);
+/// Events on retained entities that wait to be published. Further ones are dropped.
+const RETAINED_EVENTS_MAX: usize = 1024;
 
 pub type EntityReconciler<'a, E> = Reconciler<'a, EntityController<E>>;
 
@@ -84,11 +80,25 @@ pub trait EntityResource: ManagedResource {
         resource: &Self::Validated,
     ) -> impl Future<Output = Result<Action, ReconcileError>> + Send;
 
-    /// Whether the entity is deleted together with the resource.
-    fn deletes_entity(&self, status: &Self::Status) -> bool;
+    /// As in the spec.
+    fn deletion_policy(&self) -> Option<DeletionPolicy>;
 
-    /// Whether the name now belongs to an entity that the resource must not delete.
-    fn is_foreign(&self, _admin: &Admin) -> impl Future<Output = Result<bool, ClientError>> + Send {
+    /// Whether the entity is deleted together with the resource.
+    fn deletes_entity(&self) -> bool {
+        self.deletion_policy() == Some(DeletionPolicy::Delete)
+    }
+
+    /// The note of the Event on the cluster when the entity outlives the resource.
+    fn note_if_retained(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the name belongs to an entity that the resource does not manage, and so must not delete.
+    fn is_foreign(
+        &self,
+        _status: &Self::Status,
+        _admin: &Admin,
+    ) -> impl Future<Output = Result<bool, ClientError>> + Send {
         std::future::ready(Ok(false))
     }
 
@@ -115,12 +125,25 @@ pub struct EntityController<E: EntityResource> {
     /// The last deleted resource of each entity, and its status. A new resource takes over from it.
     predecessors: Mutex<HashMap<KafkaEntity, (ObjectKey, E::Status)>>,
     status_limiter: Mutex<RateLimiter>,
+    /// The resources whose entity was deleted, until they are gone too.
+    cleaned: Mutex<HashSet<ObjectKey>>,
+    /// Events with their cluster. A resource that keeps its entity has no finalizer, and so no last reconcile.
+    retained: mpsc::Sender<(ObjectReference, String)>,
 }
 
 impl<E: EntityResource> EntityController<E> {
     pub fn new(context: Arc<Context>) -> Self {
+        let (retained, mut notes) = mpsc::channel::<(ObjectReference, String)>(RETAINED_EVENTS_MAX);
+        let publishing = Arc::clone(&context);
+        tokio::spawn(async move {
+            while let Some((cluster, note)) = notes.recv().await {
+                publishing.events.publish(EventType::Normal, &cluster, "Retained", note).await;
+            }
+        });
         Self {
             context,
+            retained,
+            cleaned: Mutex::default(),
             scaling: Mutex::default(),
             predecessors: Mutex::default(),
             status_limiter: Mutex::default(),
@@ -130,6 +153,14 @@ impl<E: EntityResource> EntityController<E> {
     /// The deleted resource from which a new one takes over the entity.
     pub fn predecessor(&self, entity: &KafkaEntity) -> Option<(ObjectKey, E::Status)> {
         self.predecessors.lock().get(entity).cloned()
+    }
+
+    fn report_retained(&self, resource: &E) {
+        let key = resource.entity().cluster;
+        let cluster = self.context.index.cluster(&key).filter(|cluster| !cluster.is_deleted);
+        if let (Some(cluster), Some(note)) = (cluster, resource.note_if_retained()) {
+            let _ = self.retained.try_send((reference(BrokerCluster::KIND, &key, Some(cluster.uid)), note));
+        }
     }
 
     fn set_predecessor(&self, key: &ObjectKey, resource: &E) {
@@ -176,10 +207,12 @@ impl<E: EntityResource> Controller for EntityController<E> {
         E::update_references(key, None, &self.context.index);
         let claims = E::claims(&self.context.index);
         let removed = claims.remove(key);
+        let is_retained = !self.cleaned.lock().remove(key) && removed.is_some();
         let Some(entity) = removed.or_else(|| resource.map(E::entity)) else { return };
         if claims.is_claimed(&entity) {
             resource.into_iter().for_each(|resource| self.set_predecessor(key, resource));
         } else {
+            resource.into_iter().filter(|_| is_retained).for_each(|resource| self.report_retained(resource));
             self.predecessors.lock().remove(&entity);
             if let Some(monitor) = self.context.monitors.existing(&entity.cluster) {
                 E::forget(&monitor, &entity.name);
@@ -224,11 +257,14 @@ impl<E: EntityResource> Controller for EntityController<E> {
             return Ok(Action::await_change());
         }
         let entity = reconciler.object.entity();
-        if reconciler.deletes(&entity).await? {
-            if reconciler.time_in_cleanup() < SUCCESSOR_WAIT {
-                return Ok(Action::requeue(SUCCESSOR_WAIT));
+        if reconciler.deletes(&entity) {
+            match reconciler.why_kept(&entity.cluster).await? {
+                Some(reason) => {
+                    let note = format!("{} {} was not deleted, because {reason}", E::NOUN, entity.name);
+                    reconciler.warn("Retained", note).await;
+                }
+                None => reconciler.delete(&entity).await?,
             }
-            reconciler.delete(&entity).await?;
         }
         reconciler.set_finalizer(false).await?;
         Ok(Action::await_change())
@@ -272,39 +308,6 @@ impl<C: Controller> Reconciler<'_, C> {
             // twice.
             Health::Unknown => Err(ReconcileError::Postponed(FIRST_RESPONSE_WAIT)),
             Health::Unreachable(reason) => Err(Problem::new(CLUSTER_NOT_READY, reason).into()),
-        }
-    }
-
-    /// Whether the cluster exists and is not being deleted.
-    pub async fn cluster_remains(&self, key: &ObjectKey) -> Result<bool, ReconcileError> {
-        if let Some(cluster) = self.context.index.cluster(key) {
-            return Ok(!cluster.is_deleted);
-        }
-        // The cluster may be missing in the index because it is new or invalid.
-        let clusters: Api<BrokerCluster> = Api::namespaced(self.context.client.clone(), &key.namespace);
-        match clusters.get_metadata_opt(&key.name).await {
-            Ok(cluster) => Ok(cluster.is_some_and(|cluster| !is_deleted(&cluster))),
-            Err(error) if has_code(&error, 403) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    fn time_in_cleanup(&self) -> Duration {
-        let (uid, now) = (self.object.uid(), Instant::now());
-        self.context.objects.update(C::Resource::KIND, &self.key, |state| state.time_in_cleanup(uid, now))
-    }
-
-    /// Whether a cleanup that has failed is not tried again, so that the namespace can be deleted.
-    pub(crate) async fn abandons_cleanup(&self) -> Result<bool, ReconcileError> {
-        Ok(self.time_in_cleanup() >= CLEANUP_TIMEOUT && self.is_namespace_deleted().await?)
-    }
-
-    pub async fn is_namespace_deleted(&self) -> Result<bool, ReconcileError> {
-        let namespaces: Api<Namespace> = Api::all(self.context.client.clone());
-        match namespaces.get_metadata_opt(&self.key.namespace).await {
-            Ok(namespace) => Ok(namespace.is_none_or(|namespace| is_deleted(&namespace))),
-            Err(error) if has_code(&error, 403) => Ok(false),
-            Err(error) => Err(error.into()),
         }
     }
 }
@@ -368,22 +371,13 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         ))
     }
 
-    /// Whether the entity has to be deleted before the resource.
-    async fn deletes(&self, entity: &KafkaEntity) -> Result<bool, ReconcileError> {
+    /// Whether the resource asks for the deletion of its entity, and is entitled to it.
+    fn deletes(&self, entity: &KafkaEntity) -> bool {
         let index = &self.context.index;
-        Ok(self.object.deletes_entity(&self.status)
+        self.object.deletes_entity()
             && !is_paused(self.object)
             && self.check_scope(self.object.has_created(&self.status)).is_ok()
             && index.owner(E::claims(index), entity).as_ref() == Some(&self.key)
-            && self.cluster_remains(&entity.cluster).await?
-            && !self.goes_with_cluster(&entity.cluster).await?)
-    }
-
-    /// Whether the namespace of a cluster with a backup is being deleted. Kubernetes may delete the BrokerCluster last, and the
-    /// newest restore point must not lack the topics and groups that went before it.
-    async fn goes_with_cluster(&self, key: &ObjectKey) -> Result<bool, ReconcileError> {
-        let has_backup = self.context.index.cluster(key).is_some_and(|cluster| cluster.has_object_storage);
-        Ok(has_backup && key.namespace == self.key.namespace && self.is_namespace_deleted().await?)
     }
 
     /// Deletes the entity. If that fails, the resource remains until another attempt succeeds, unless its
@@ -403,7 +397,7 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
                 let is_foreign = match check_restore(&entity.cluster, &cluster, monitor.cluster().as_deref())
                 {
                     Err(error) if monitor.health() == Health::Reachable => Err(error.to_string()),
-                    _ => monitor.if_reachable(self.object.is_foreign(monitor.admin())).await,
+                    _ => monitor.if_reachable(self.object.is_foreign(&self.status, monitor.admin())).await,
                 };
                 match is_foreign {
                     Ok(true) => return Ok(()),
@@ -415,6 +409,7 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         };
         let Err(reason) = deleted else {
             self.event("Deleted", format!("{} {} was deleted", E::NOUN, entity.name)).await;
+            self.controller.cleaned.lock().insert(self.key.clone());
             E::after_deletion(self).await;
             return Ok(());
         };
@@ -477,11 +472,6 @@ fn accessible(
     }
 }
 
-/// Whether the resource was deleted less than [`SUCCESSOR_WAIT`] ago. `false` if the clocks differ by more.
-pub fn may_have_successor(deleted: Timestamp, now: Timestamp) -> bool {
-    now.duration_since(deleted).unsigned_abs() < SUCCESSOR_WAIT
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -514,13 +504,5 @@ mod tests {
         assert_eq!(check(true, Some(restoring)).unwrap_err().problem().unwrap().reason, CLUSTER_RESTORING);
         assert!(matches!(check(true, None), Err(ReconcileError::Postponed(_))));
         assert!(check(true, Some(BackupObservation::default())).is_ok() && check(false, None).is_ok());
-    }
-
-    #[test]
-    fn data_is_kept_for_a_moment_after_its_resource_was_deleted() {
-        let at = |second| Timestamp::from_second(second).unwrap();
-        assert!(may_have_successor(at(100), at(100)) && may_have_successor(at(100), at(102)));
-        assert!(!may_have_successor(at(100), at(103)));
-        assert!(!may_have_successor(at(100), at(40)), "the API server's clock is ahead");
     }
 }

@@ -114,11 +114,6 @@ impl ObjectState {
         self.cleanup_started.take_if(|(known, _)| *known != uid);
         now - self.cleanup_started.get_or_insert((uid, now)).1
     }
-
-    /// The resource is managed and valid again.
-    pub fn clear_warning(&mut self) {
-        self.warning = None;
-    }
 }
 
 impl ObjectStates {

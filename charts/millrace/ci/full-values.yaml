@@ -18,6 +18,7 @@ cluster:
       log.retention.hours: 24
   security:
     enabled: true
+    plaintext: true
     users:
       - namespace: billing
         prefixes: [billing-]

@@ -66,6 +66,10 @@ spec:
                 description: Broker configs by Kafka's names, such as log.retention.hours. Configs that Kafka can change at run time are changed without a restart; the operator sets them back when another client changes them for all brokers, and configs that are not listed, except for schema.registry.mode, return to their default. All other changes restart the brokers. If a value prevents a broker from starting, the status contains the error; correct it in the spec. Only the operator sets node.id, broker.id, cluster.id, process.roles, the listeners, the log directories, http.listen, broker.rack, the controllers and the rates of throttled replication (see rebalance), and the configs that http and objectStorage have fields for; with security, also the configs of TLS, logins and the authorizer.
                 maxProperties: 256
                 type: object
+              confirmDeletion:
+                description: Confirms a change of the default retention or compaction that deletes records at once, such as log.retention.ms=86400000. Until it names the change, the spec is not applied, and the condition Ready has the value to set.
+                maxLength: 1024
+                type: string
               http:
                 description: 'The HTTP API for records and queues, on the bootstrap Service; `http: {}` is enough (default: none). See status.httpUrl. The NetworkPolicy admits only networkPolicy.clients to it, also if it needs a login. A change restarts the brokers.'
                 properties:
@@ -457,7 +461,7 @@ spec:
                 description: NetworkPolicy of the brokers.
                 properties:
                   clients:
-                    description: 'Peers that may connect to port 9092, to the HTTP API and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of other listeners and of metrics are open to all, and ports 9093 and 9193 to all pods.'
+                    description: 'Peers that may connect to port 9092, to the metrics, to the HTTP API and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of other listeners are open to all, and ports 9093 and 9193 to all pods. The metrics are also open to the namespaces in the chart''s value metrics.scrapeNamespaces.'
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -2115,7 +2119,7 @@ spec:
                 type: object
               replicas:
                 default: 1
-                description: 'Number of brokers outside pools (default: 1). Several brokers need storage. Brokers can be added, and removed down to three: their replicas first move to the others. Brokers that have never joined the cluster can always be removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have three replicas, and records are acknowledged when two replicas have them (default.replication.factor and min.insync.replicas), unless config has other values. Existing topics keep their number of replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three in a cluster of three or four brokers, and five in a larger one. With a pool that has the role Controller, it can be 0.'
+                description: 'Number of brokers outside pools (default: 1). Several brokers need storage. Brokers can be added, and removed down to three: their replicas first move to the others. Brokers that have never joined the cluster can always be removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have three replicas, and records are acknowledged when two replicas have them (default.replication.factor and min.insync.replicas), unless config has other values. Existing topics keep their number of replicas, unless a Topic without replicationFactor has created them. The first brokers are also the controllers: one, three in a cluster of three or four brokers, and five in a larger one. With a pool that has the role Controller, it can be 0.'
                 format: int32
                 maximum: 1000
                 minimum: 0
@@ -2137,7 +2141,7 @@ spec:
                     type: object
                 type: object
               security:
-                description: 'Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User. Port 9092 stays open. Adding it to a running cluster restarts the brokers three or four times, and deletes the existing users and ACLs. Cannot be removed afterwards.'
+                description: 'Encryption, logins and permissions; `security: {plaintext: false}` is enough (default: none). Clients then log in over TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User. Adding it to a running cluster restarts the brokers three or four times, and deletes the existing users and ACLs. Cannot be removed afterwards.'
                 properties:
                   alternativeNames:
                     description: Further host names and IP addresses in the certificate that clients see, such as an alias of a bootstrap address. They do not apply to listeners with certificateSecret. A change needs no restart.
@@ -2186,7 +2190,7 @@ spec:
                     - name
                     type: object
                   plaintext:
-                    description: 'Whether port 9092 is open, which has neither encryption nor logins (default: true). A change restarts the brokers.'
+                    description: Whether port 9092 is open, which has neither encryption nor logins. Required in a new cluster, and when security is added; a running cluster without it keeps the port open. A change restarts the brokers.
                     type: boolean
                   serviceAccountTokens:
                     description: 'Whether clients can log in with the token of a ServiceAccount for the audience millrace (default: true). The brokers then get a token of their own, to read the keys of the API server.'
@@ -2229,8 +2233,14 @@ spec:
                 - fieldPath: .usersCaSecret
                   message: brokers and users need different CAs
                   rule: '!has(self.clusterCaSecret) || !has(self.usersCaSecret) || self.clusterCaSecret != self.usersCaSecret'
+                - fieldPath: .plaintext
+                  message: 'without plaintext: false, port 9092 would open again; keep that line, or set plaintext: true'
+                  rule: has(self.plaintext) || !has(oldSelf.plaintext) || oldSelf.plaintext
+                - fieldPath: .anonymous
+                  message: 'without anonymous: None, clients without a login could use all topics; keep that line, or set anonymous: Topics'
+                  rule: has(self.anonymous) || !has(oldSelf.anonymous) || oldSelf.anonymous == 'Topics'
               storage:
-                description: 'Volumes of the brokers. Without them, all records are lost when a broker''s pod is replaced: after an upgrade, a config change, or when its node is drained. Cannot be added later.'
+                description: Volumes of the brokers. Required unless the cluster is temporary, and cannot be added later.
                 properties:
                   className:
                     description: 'Name of the StorageClass (default: Kubernetes'' default). Cannot change.'
@@ -2263,11 +2273,20 @@ spec:
                 - fieldPath: .maxSize
                   message: maxSize must be a quantity such as 100Gi, and at least size
                   rule: '!has(self.maxSize) || !isQuantity(self.size) || (isQuantity(self.maxSize) && quantity(self.maxSize).compareTo(quantity(self.size)) >= 0)'
+              temporary:
+                description: 'Whether a single broker runs without volumes (default: false). All records are then lost when its pod is replaced: after an upgrade, a config change, or when its node is drained.'
+                type: boolean
             type: object
             x-kubernetes-validations:
             - fieldPath: .storage
               message: storage cannot be added or removed; create a new BrokerCluster instead
               rule: has(oldSelf.storage) == has(self.storage)
+            - fieldPath: .temporary
+              message: set storage or temporary, not both
+              rule: '!has(self.storage) || !has(self.temporary) || !self.temporary'
+            - fieldPath: .security.plaintext
+              message: 'security must say whether port 9092 stays open: set plaintext: false to close it, or plaintext: true to let clients without a login use all topics there'
+              rule: '!has(self.security) || has(self.security.plaintext) || has(oldSelf.security)'
             - fieldPath: .migration
               message: migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration
               rule: (has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))
@@ -2311,7 +2330,7 @@ spec:
               message: bootstrap.nodePort is also a node port of another listener
               rule: '!has(self.listeners) || self.listeners.all(one, !has(one.bootstrap) || !has(one.bootstrap.nodePort) || self.listeners.all(other, other.name == one.name || ((!has(other.nodePort) || one.bootstrap.nodePort < other.nodePort || one.bootstrap.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)) && (!has(other.bootstrap) || !has(other.bootstrap.nodePort) || other.bootstrap.nodePort != one.bootstrap.nodePort))))'
             - fieldPath: .listeners
-              message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that'
+              message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {plaintext: false}, or set insecure: true to accept that'
               rule: 'has(self.security) || !has(self.listeners) || self.listeners.all(one, has(one.insecure) ? one.insecure : !has(oldSelf.security) && has(oldSelf.listeners) && oldSelf.listeners.exists(old, old.name == one.name && old.port == one.port && !has(old.insecure)))'
             - fieldPath: .listeners
               message: 'an existing listener would require TLS and a login; set insecure: true to keep it as it is, or insecure: false'
@@ -2598,8 +2617,14 @@ spec:
         - fieldPath: .spec.replicas
           message: brokers can be removed only down to three, which the replicas of topics need
           rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) + (has(self.spec.pools) ? self.spec.pools.map(one, !has(one.roles) || ''Broker'' in one.roles ? one.replicas : 0).sum() : 0) >= [3, (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) + (has(oldSelf.spec.pools) ? oldSelf.spec.pools.map(one, !has(one.roles) || ''Broker'' in one.roles ? one.replicas : 0).sum() : 0), has(oldSelf.status) && has(oldSelf.status.joinedReplicas) ? oldSelf.status.joinedReplicas : 3].min()'
+        - fieldPath: .spec.storage
+          message: 'a new cluster must say where its records are: add storage: {size: 10Gi} to the spec, or temporary: true to lose all records at each restart and upgrade'
+          rule: has(self.spec.storage) || (has(self.spec.temporary) && self.spec.temporary) || (has(self.status) && has(self.status.conditions))
+        - fieldPath: .spec.security.plaintext
+          message: 'security must say whether port 9092 stays open: set plaintext: false to close it, or plaintext: true to let clients without a login use all topics there'
+          rule: '!has(self.spec.security) || has(self.spec.security.plaintext) || (has(self.status) && has(self.status.conditions))'
         - fieldPath: .spec.listeners
-          message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that'
+          message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {plaintext: false}, or set insecure: true to accept that'
           rule: has(self.spec.security) || !has(self.spec.listeners) || self.spec.listeners.all(one, has(one.insecure) && one.insecure) || (has(self.status) && (has(self.status.conditions) || has(self.status.listeners)))
         - fieldPath: .spec.security
           message: security cannot be removed, because that would open all topics; for clients without a login, use plaintext and anonymous

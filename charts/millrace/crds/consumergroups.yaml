@@ -183,7 +183,7 @@ spec:
                 description: Reset of the committed offsets, or of the start offsets of a share group. It is applied once for each id, when the group has no members. Until then, the condition OffsetsReset contains the reason, and autoscaling adds no members. In a cluster that was restored from a backup, a new resource for an existing group does not apply its first id.
                 properties:
                   id:
-                    description: 'Id of this reset. To reset the offsets again, set a new id. Remove offsetReset after it has completed: applied ids are kept only in the status, so a ConsumerGroup that is created again repeats the reset.'
+                    description: Id of this reset. To reset the offsets again, set a new id. The group keeps the last id, so a ConsumerGroup that is created again does not repeat the reset.
                     maxLength: 128
                     minLength: 1
                     pattern: ^[a-zA-Z0-9._:-]+$

@@ -91,6 +91,11 @@ Whether to create a cluster-wide object: (list ROOT VALUE). If the value is null
 {{- end -}}
 {{- end -}}
 
+{{/* The value metrics.scrapeNamespaces with commas. helm upgrade --reuse-values does not add new values. */}}
+{{- define "millrace.scrapeNamespaces" -}}
+{{- dig "scrapeNamespaces" (list "monitoring") (.Values.metrics | default dict) | join "," -}}
+{{- end -}}
+
 {{/* Not empty if the cluster's clients must log in. */}}
 {{- define "millrace.needsLogin" -}}
 {{- $security := include "millrace.security" . | default "{}" | fromJson -}}

@@ -54,6 +54,8 @@ spec:
             - name: RESTART_PAUSE_SECONDS
               value: {{ .Values.operator.restartPauseSeconds | quote }}
             {{- end }}
+            - name: SCRAPE_NAMESPACES
+              value: {{ include "millrace.scrapeNamespaces" . | quote }}
             # Otherwise glibc keeps the highest memory use of each thread separately.
             - name: MALLOC_ARENA_MAX
               value: "1"

@@ -9,7 +9,7 @@ use kube::runtime::wait::{await_condition, conditions};
 use kube::{Api, Client, ResourceExt};
 use millrace_crds::{BrokerCluster, ConsumerGroup, Schema, Topic, User};
 
-use super::error::has_code;
+use super::error::{has_code, ignore_not_found};
 use crate::resource::{FIELD_MANAGER, ManagedResource};
 
 const ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,4 +64,13 @@ pub async fn wait_for_kinds(client: &Client, kinds: &[&str]) {
         }
         tokio::time::sleep(CHECK_PERIOD).await;
     }
+}
+
+/// Whether the definition of a kind is being deleted, or is gone. The discovery API, which needs no permissions, then no longer
+/// lists the verb `create`.
+pub(crate) async fn is_being_deleted(client: &Client, kind: &str) -> kube::Result<bool> {
+    let served = ignore_not_found(client.list_api_group_resources(millrace_crds::API_VERSION).await)?;
+    let mut of_kind =
+        served.iter().flat_map(|served| &served.resources).filter(|resource| resource.kind == kind);
+    Ok(!of_kind.any(|resource| resource.verbs.iter().any(|verb| verb == "create")))
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crc_fast::CrcAlgorithm;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
-use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::runtime::events::{self, EventType, Recorder, Reporter};
 use parking_lot::Mutex;
 
 use super::error::is_namespace_terminating;
@@ -17,6 +17,22 @@ const SERIES_MAX: usize = 128;
 
 /// The uid of a resource, and the action of its Event.
 type SeriesKey = (Option<String>, String);
+
+/// An Event that a plan asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Event {
+    pub(crate) is_warning: bool,
+    pub(crate) reason: String,
+    pub(crate) note: String,
+}
+
+pub(crate) fn normal(reason: &str, note: String) -> Event {
+    Event { is_warning: false, reason: reason.to_owned(), note }
+}
+
+pub(crate) fn warning(reason: &str, note: String) -> Event {
+    Event { is_warning: true, ..normal(reason, note) }
+}
 
 pub struct EventPublisher {
     client: Client,
@@ -50,7 +66,7 @@ impl EventPublisher {
         let note = if note.len() > 1024 { note.chars().take(NOTE_CHARS_MAX).collect() } else { note };
         let (kind, namespace, name) = (&regarding.kind, &regarding.namespace, &regarding.name);
         tracing::info!(kind, namespace, name, reason, "{note}");
-        let event = Event {
+        let event = events::Event {
             type_,
             reason: reason.to_owned(),
             // Events that differ only in their notes would be counted as one. kubectl does not show the

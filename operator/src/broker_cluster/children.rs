@@ -233,9 +233,3 @@ pub(super) fn ordinals(set: &StatefulSet) -> Range<i32> {
     let first = spec.and_then(|spec| spec.ordinals.as_ref()?.start).unwrap_or(0);
     first..first + spec.and_then(|spec| spec.replicas).unwrap_or(0)
 }
-
-pub(super) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
-    let has_volume = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
-    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-    !has_volume && phase == Some("Pending")
-}

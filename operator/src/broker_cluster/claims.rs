@@ -1,4 +1,4 @@
-//! What the bound volume claims say about their data. Unlike the status, they outlive the BrokerCluster.
+//! What the volume claims say about their data. Unlike the status, they outlive the BrokerCluster.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -24,9 +24,9 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// `None` for a claim without a volume, or that no StatefulSet has named.
+    /// `None` for a claim without data, or that no StatefulSet has named.
     pub(crate) fn new(claim: &PersistentVolumeClaim) -> Option<Self> {
-        claim.spec.as_ref()?.volume_name.as_ref()?;
+        may_have_data(claim).then_some(())?;
         let (name, annotations) = (claim.name_any(), claim.annotations());
         // The id becomes a line of the nodes' properties.
         let cluster_id = annotations.get(CLUSTER_ID_ANNOTATION).filter(|id| is_cluster_id(id));
@@ -48,6 +48,52 @@ impl Claim {
     }
 }
 
+/// Whether a claim has a volume, or waits for one with data. A restored claim is Pending until its pod is scheduled.
+pub(super) fn may_have_data(claim: &PersistentVolumeClaim) -> bool {
+    let has_volume = claim.spec.as_ref().is_some_and(|spec| {
+        spec.volume_name.is_some()
+            || spec.data_source.is_some()
+            || spec.data_source_ref.is_some()
+            || spec.selector.is_some()
+    });
+    has_volume || claim.annotations().contains_key(CLUSTER_ID_ANNOTATION)
+}
+
+/// Whether a claim waits for a new, empty volume. Only such a claim is deleted without an order.
+pub(super) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
+    !may_have_data(claim)
+        && claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
+}
+
 pub(crate) fn is_cluster_id(text: &str) -> bool {
     text.parse::<millrace_protocol::Uuid>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pending_claim_that_waits_for_an_empty_volume_is_unbound() {
+        let claim = |spec: Value, annotations: Value| -> PersistentVolumeClaim {
+            let metadata = json!({ "name": "data-main-broker-0", "uid": "u", "annotations": annotations });
+            serde_json::from_value(
+                json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }),
+            )
+            .unwrap()
+        };
+        let (empty, source) =
+            (claim(json!({}), json!({})), json!({ "kind": "VolumeSnapshot", "name": "night" }));
+        assert!(is_unbound(&empty) && Claim::new(&empty).is_none());
+        assert!(!is_unbound(&PersistentVolumeClaim { status: None, ..empty }));
+        for restored in [
+            claim(json!({ "volumeName": "pv-1" }), json!({})),
+            claim(json!({ "dataSource": source }), json!({})),
+            claim(json!({ "dataSourceRef": source }), json!({})),
+            claim(json!({ "selector": { "matchLabels": { "broker": "0" } } }), json!({})),
+            claim(json!({}), json!({ CLUSTER_ID_ANNOTATION: "an id" })),
+        ] {
+            assert!(!is_unbound(&restored) && Claim::new(&restored).is_some(), "{restored:?}");
+        }
+    }
 }

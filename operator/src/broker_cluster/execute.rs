@@ -9,11 +9,10 @@ mod pods;
 pub(super) mod volumes;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::DeleteParams;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use millrace_client::ClientError;
 use millrace_crds::{BrokerCluster, SecurityPhase};
 use serde_json::json;
@@ -49,6 +48,7 @@ impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
         let (context, key) = (self.reconciler.context, &self.reconciler.key);
         let (client, owner) = (&context.client, self.reconciler.object.uid().unwrap_or_default());
         let monitor = self.monitor.ok_or(ClientError::Closed);
+        let claims = || volumes::ClaimDeleter { context, cluster: key, uid: Some(owner.clone()) };
         match action {
             Action::Fail(error) => return Err(error),
 
@@ -81,11 +81,8 @@ impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Action::DeleteUnboundClaims(claims) => volumes::delete(client, key, &claims).await?,
-            Action::DeleteClaim(name) => {
-                let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
-                ignore_not_found(claims.delete(&name, &DeleteParams::default()).await)?;
-            }
+            Action::DeleteUnboundClaims(unused) => claims().delete_unbound(&unused).await?,
+            Action::DeleteClaim(name) => claims().delete_drained(&name).await?,
             Action::AnnotateClaim(claim) => {
                 ignore_not_found(volumes::patch(client, key, &claim.name, claim.patch()).await)?;
             }

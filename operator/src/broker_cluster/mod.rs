@@ -40,7 +40,6 @@ pub mod features {
 /// The brokers' volumes.
 pub mod volumes {
     pub use super::children::Volume;
-    pub use super::execute::volumes::{delete_unbound, delete_unused};
     pub use super::plan::volumes::{VolumePlan, plan, smallest_size};
     pub use super::validate::bytes;
 }

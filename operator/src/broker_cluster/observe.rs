@@ -17,11 +17,12 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ListParams;
 use kube::core::{Selector, SelectorExt};
 use kube::{Api, Client, ResourceExt};
+use millrace_client::{ConfigResource, ResourceKind};
 
 use super::ValidatedCluster;
 pub use super::children::{BrokerPod, Children};
-use super::children::{PodState, STUCK, Volume, is_unbound, ordinals};
-use super::claims::Claim;
+use super::children::{PodState, STUCK, Volume, ordinals};
+use super::claims::{Claim, is_unbound, may_have_data};
 use super::names::{self, LISTENER_LABEL, POOL_LABEL, label_query};
 use super::plan::observed::{Read, Responses};
 use super::plan::rebalance_state::{self, State};
@@ -33,6 +34,7 @@ use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::throughput::MetricsClient;
 use crate::kafka::topics;
 use crate::resource::{ObjectKey, is_deleted};
+use crate::retention;
 use brokers::{REQUEST_TIMEOUT, VOTERS_TIMEOUT};
 
 /// How long a pod can be unscheduled, or run after it should have stopped, before this is reported. Pods often wait some seconds
@@ -116,6 +118,11 @@ impl Observer<'_> {
             }
             Read::UnknownConfig(configs) => {
                 found.unknown_config = Some(brokers::unknown_config(admin, &configs).await?)
+            }
+            Read::Deletion(changes, confirmed) => {
+                let all_brokers = ConfigResource { kind: ResourceKind::Broker, name: String::new() };
+                found.deletion =
+                    Some(retention::check(admin, &all_brokers, &changes, confirmed.as_deref()).await);
             }
             Read::LateBrokers(cas, pods) => {
                 let mut late = [None, None];
@@ -294,8 +301,7 @@ fn broker_pod(
 }
 
 fn has_data(claim: &&PersistentVolumeClaim) -> bool {
-    claim.metadata.deletion_timestamp.is_none()
-        && claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some())
+    !is_deleted(*claim) && may_have_data(claim)
 }
 
 fn brokers_with_data(claims: &[PersistentVolumeClaim]) -> i32 {

@@ -12,12 +12,13 @@ use kube::ResourceExt;
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{Action, Controller as Runner};
 use kube::runtime::reflector::ObjectRef;
-use millrace_crds::{BrokerCluster, ConditionStatus, SecurityPhase};
+use millrace_crds::{BrokerCluster, ConditionStatus, NEEDS_PLAINTEXT, SecurityPhase};
 
 use super::ValidatedCluster;
 use super::children::Children;
 use super::claims::Claim;
-use super::execute::{Executor, volumes};
+use super::execute::Executor;
+use super::execute::volumes::ClaimDeleter;
 use super::migration::{self, Migration};
 use super::names::{self, bootstrap};
 use super::observe::comparisons::Comparisons;
@@ -27,16 +28,17 @@ use super::plan::action::{self, Outcome};
 use super::plan::observed::{ClusterResource, Observed, Responses};
 use super::plan::pass::Pass;
 use super::plan::secrets::Certificates;
+use super::plan::volumes::UnboundClaims;
 use super::plan::{certificates, phase, pools, stages, support};
 use super::upgrades::Upgrades;
-use super::validate::validate_existing;
+use super::validate::{validate_existing, validate_new};
 use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
 use crate::api::error::ReconcileError;
 use crate::api::{namespaced, watches};
 use crate::certificates::now;
 use crate::conditions::{READY, UPGRADING, find, has};
 use crate::context::Context;
-use crate::controller::{Controller, Reconciler};
+use crate::controller::{Controller, Reconciler, warn_once};
 use crate::index::{ClusterEntry, ReconcileQueue};
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::kafka::throughput::MetricsClient;
@@ -51,6 +53,7 @@ pub struct BrokerClusterController {
     image: String,
     /// The namespace of the operator, which may always connect to brokers.
     operator_namespace: String,
+    scrape_namespaces: Vec<String>,
     restart_pause: Duration,
     applied: AppliedObjects,
     metrics: MetricsClient,
@@ -68,6 +71,7 @@ impl BrokerClusterController {
             context,
             image,
             operator_namespace,
+            scrape_namespaces: Vec::new(),
             restart_pause,
             applied,
             metrics,
@@ -75,6 +79,12 @@ impl BrokerClusterController {
             formats,
             upgrades,
         }
+    }
+
+    /// Sets the namespaces whose pods may read the metrics of brokers.
+    pub(crate) fn with_scrape_namespaces(self, mut scrape_namespaces: Vec<String>) -> Self {
+        scrape_namespaces.retain(|namespace| !namespace.is_empty());
+        Self { scrape_namespaces, ..self }
     }
 
     /// Sets for how long a broker must have been ready before another one may stop.
@@ -103,7 +113,7 @@ impl Controller for BrokerClusterController {
         self.context.index.set_cluster(key, cluster.map(|cluster| entry(key, cluster)));
     }
 
-    fn deleted(&self, key: &ObjectKey, _: Option<&BrokerCluster>) {
+    fn deleted(&self, key: &ObjectKey, cluster: Option<&BrokerCluster>) {
         self.context.index.remove_cluster(key);
         self.context.monitors.remove(key);
         self.context.certificates.remove(key);
@@ -111,9 +121,11 @@ impl Controller for BrokerClusterController {
         self.comparisons.stop(key);
         self.formats.forget(key);
         self.queue().add(self.upgrades.finish(key));
-        let (client, key) = (self.context.client.clone(), key.clone());
+        let (context, key, uid) =
+            (Arc::clone(&self.context), key.clone(), cluster.and_then(ResourceExt::uid));
         tokio::spawn(async move {
-            if let Err(error) = volumes::delete_unbound(&client, &key).await {
+            let claims = ClaimDeleter { context: &context, cluster: &key, uid };
+            if let Err(error) = claims.delete_unbound(&UnboundClaims::All).await {
                 tracing::warn!(cluster = %key, %error, "cannot delete volume claims that were never bound");
             }
         });
@@ -139,9 +151,7 @@ impl Controller for BrokerClusterController {
         monitor.set_reassignment_limit(entry.reassignment_limit);
         let (cluster, children, claims) = observed?;
         // Topics wait for the first response anyway.
-        if monitor.set_min_insync_replicas(cluster.min_insync_replicas())
-            && monitor.health() != Health::Unknown
-        {
+        if monitor.set_topic_defaults(cluster.topic_defaults()) && monitor.health() != Health::Unknown {
             reconciler.context.index.enqueue_dependents(&key);
         }
         // A restarted operator would otherwise clear the quorum and the replicas in the status, and set them again.
@@ -149,6 +159,10 @@ impl Controller for BrokerClusterController {
             && has(&reconciler.status.conditions, READY, ConditionStatus::True)
         {
             return Err(ReconcileError::Postponed(wait));
+        }
+        if cluster.is_open_by_default() {
+            let note = format!("any admitted pod can use all topics without a login; {NEEDS_PLAINTEXT}");
+            warn_once::<Self>(reconciler.context, &key, &object.metadata, "PlaintextOpen", note).await;
         }
         let mut pass = Pass::new(cluster, children, certificates);
         pass.claims = claims;
@@ -258,6 +272,9 @@ impl Reconciler<'_, BrokerClusterController> {
         let mut cluster =
             validate_existing(self.key.clone(), owner, spec, &self.controller.image, &self.status.listeners)?;
         let (children, claims) = observe::with_claims(&self.context.client, &cluster).await?;
+        if children.stateful_set.is_none() && self.status.cluster_id.is_none() {
+            validate_new(spec)?;
+        }
         pools::add_removed(&mut cluster, &children)?;
         observe::migration::load_state(&self.context.client, &mut cluster, &children, self.resource())
             .await?;
@@ -297,6 +314,7 @@ impl Reconciler<'_, BrokerClusterController> {
         Observed {
             resource: self.resource(),
             operator_namespace: &self.controller.operator_namespace,
+            scrape_namespaces: &self.controller.scrape_namespaces,
             restart_pause: self.controller.restart_pause,
             now: Timestamp::now(),
             health: monitor.health(),

@@ -28,6 +28,11 @@ impl ValidatedCluster {
             || self.security.as_ref().is_none_or(|security| security.plaintext != Some(false))
     }
 
+    /// Whether port 9092 bypasses the logins only because the spec is older than the rule that it must say so.
+    pub(super) fn is_open_by_default(&self) -> bool {
+        self.security.as_ref().is_some_and(|security| security.plaintext.is_none()) && self.allows_anonymous()
+    }
+
     /// Whether clients without a login may use topics.
     pub fn allows_anonymous(&self) -> bool {
         if let Some(migration) = &self.migration {

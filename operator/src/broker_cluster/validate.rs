@@ -12,9 +12,11 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
     LabelSelector, LabelSelectorRequirement, OwnerReference,
 };
+use millrace_client::retention_in_ms;
 use millrace_crds::{
-    BrokerClusterSpec, Container, ContainerPort, Listener, ListenerKind, ListenerStatus, NodeRole,
-    ObjectStorageSpec, PodTemplateSpec, ResourcesSpec, SecurityPhase, SecuritySpec, StorageSpec,
+    BrokerClusterSpec, Container, ContainerPort, Listener, ListenerKind, ListenerStatus, NEEDS_PLAINTEXT,
+    NEEDS_STORAGE, NodeRole, ObjectStorageSpec, PodTemplateSpec, ResourcesSpec, SecurityPhase, SecuritySpec,
+    StorageSpec,
 };
 use millrace_metadata::config::{MIN_INSYNC_REPLICAS, UpdateMode, broker_def};
 
@@ -23,6 +25,7 @@ pub use self::storage::bytes;
 use super::http::HttpApi;
 use super::migration::Migration;
 use super::names::{BROKERS_PORT, HTTP_PORT, KAFKA_PORT};
+use crate::kafka::monitor::TopicDefaults;
 use crate::problem::Problem;
 use crate::resource::ObjectKey;
 
@@ -30,11 +33,12 @@ const BROKERS_MAX: i32 = 1000;
 /// Only the first brokers can be voters.
 pub const VOTERS_MAX: i32 = 5;
 const NAME_CHARS_MAX: usize = 40;
+const REPLICATION_FACTOR: &str = "default.replication.factor";
+pub(super) const RETENTION_MS: &str = "log.retention.ms";
 /// Clusters with fewer brokers have Kafka's defaults, which is a single replica.
 const REPLICATED_BROKERS_MIN: i32 = 3;
 /// With several replicas, an acknowledged record must not be on one disk only.
-const REPLICATED_DEFAULTS: [(&str, &str); 2] =
-    [("default.replication.factor", "3"), (MIN_INSYNC_REPLICAS, "2")];
+const REPLICATED_DEFAULTS: [(&str, &str); 2] = [(REPLICATION_FACTOR, "3"), (MIN_INSYNC_REPLICAS, "2")];
 /// The label of the nodes with their zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -121,6 +125,28 @@ impl ValidatedCluster {
     pub(super) fn min_insync_replicas(&self) -> usize {
         self.dynamic_configs.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse().ok()).unwrap_or(1)
     }
+
+    pub(super) fn topic_defaults(&self) -> TopicDefaults {
+        let factor =
+            self.static_configs.get(REPLICATION_FACTOR).or(self.dynamic_configs.get(REPLICATION_FACTOR));
+        TopicDefaults {
+            replication_factor: factor.and_then(|value| value.parse().ok()).unwrap_or(1),
+            min_insync_replicas: self.min_insync_replicas(),
+        }
+    }
+}
+
+/// The rules for a cluster that has never run. Helm creates it before the operator has updated an older definition.
+pub(super) fn validate_new(spec: &BrokerClusterSpec) -> Result<(), Problem> {
+    if spec.storage.is_none() && spec.temporary != Some(true) {
+        let message =
+            format!("{NEEDS_STORAGE}. Delete the BrokerCluster first, because storage cannot be added");
+        return Err(Problem::new("InvalidStorage", message));
+    }
+    match &spec.security {
+        Some(SecuritySpec { plaintext: None, .. }) => Err(Problem::new("InvalidSecurity", NEEDS_PLAINTEXT)),
+        _ => Ok(()),
+    }
 }
 
 /// `image` is the default image.
@@ -186,6 +212,11 @@ pub fn validate_existing(
     }
     // Brokers reject the removal of this config (KIP-966).
     configs.entry(MIN_INSYNC_REPLICAS.to_owned()).or_insert_with(|| "1".to_owned());
+    // As a dynamic config, the retention stays with the records until the operator has checked a change.
+    let units = ["log.retention.minutes", "log.retention.hours"];
+    if let Some(ms) = units.into_iter().find_map(|name| retention_in_ms(name, configs.get(name)?)) {
+        configs.entry(RETENTION_MS.to_owned()).or_insert_with(|| ms.to_string());
+    }
     let (dynamic_configs, static_configs) = configs.into_iter().partition(|(name, _)| is_dynamic(name));
     Ok(ValidatedCluster {
         clients: clients(&key.namespace, spec),
@@ -237,19 +268,24 @@ fn clients(namespace: &str, spec: &BrokerClusterSpec) -> Option<Vec<NetworkPolic
     Some(policy.clients.unwrap_or_else(|| {
         let mut namespaces = vec![namespace.to_owned()];
         namespaces.extend(spec.allowed_namespaces.iter().flatten().cloned());
-        let selector = match namespaces.iter().any(|name| name == "*") {
-            true => LabelSelector::default(),
-            false => LabelSelector {
-                match_expressions: Some(vec![LabelSelectorRequirement {
-                    key: "kubernetes.io/metadata.name".to_owned(),
-                    operator: "In".to_owned(),
-                    values: Some(namespaces),
-                }]),
-                ..LabelSelector::default()
-            },
-        };
-        vec![NetworkPolicyPeer { namespace_selector: Some(selector), ..NetworkPolicyPeer::default() }]
+        vec![pods_of(namespaces)]
     }))
+}
+
+/// All pods of these namespaces, or with `*` of all.
+pub(super) fn pods_of(namespaces: Vec<String>) -> NetworkPolicyPeer {
+    let selector = match namespaces.iter().any(|name| name == "*") {
+        true => LabelSelector::default(),
+        false => LabelSelector {
+            match_expressions: Some(vec![LabelSelectorRequirement {
+                key: "kubernetes.io/metadata.name".to_owned(),
+                operator: "In".to_owned(),
+                values: Some(namespaces),
+            }]),
+            ..LabelSelector::default()
+        },
+    };
+    NetworkPolicyPeer { namespace_selector: Some(selector), ..NetworkPolicyPeer::default() }
 }
 
 fn validate_environment(pod: &PodTemplateSpec) -> Result<(), String> {
@@ -313,7 +349,7 @@ fn validate_listeners(
             "type NodePort needs advertisedHost"
         } else if !has_security && !listener.insecure.unwrap_or(exists) {
             "connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write \
-             and delete all topics; add security: {}, or set insecure: true to accept that"
+             and delete all topics; add security: {plaintext: false}, or set insecure: true to accept that"
         } else {
             continue;
         };
@@ -394,6 +430,17 @@ mod tests {
         assert_eq!(cluster.dynamic_configs, dynamic.map(|(name, value)| (name.into(), value.into())).into());
         assert_eq!(cluster.static_configs, BTreeMap::from([("num.partitions".into(), "4".into())]));
         assert_eq!(cluster.image, "default:1");
+    }
+
+    #[test]
+    fn a_retention_in_any_unit_is_also_dynamic() {
+        let ms = |config: &str| {
+            check(&format!("config: {{{config}}}")).unwrap().dynamic_configs.remove(RETENTION_MS)
+        };
+        assert_eq!(ms("log.retention.hours: 2").as_deref(), Some("7200000"));
+        assert_eq!(ms("log.retention.hours: 2, log.retention.minutes: -1").as_deref(), Some("-1"));
+        assert_eq!(ms("log.retention.hours: 2, log.retention.ms: 5").as_deref(), Some("5"));
+        assert_eq!(ms(""), None);
     }
 
     #[test]

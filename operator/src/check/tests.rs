@@ -29,6 +29,11 @@ fn group(spec: &str) -> String {
 }
 
 fn cluster(spec: &str) -> String {
+    unstated(&if spec.contains("storage:") { spec.to_owned() } else { format!("temporary: true, {spec}") })
+}
+
+/// A cluster with nothing but these fields.
+fn unstated(spec: &str) -> String {
     format!(
         "---\napiVersion: millrace.dev/v1alpha1\nkind: BrokerCluster\nmetadata: {{name: main, namespace: shop}}\nspec: {{{spec}}}\n"
     )
@@ -102,7 +107,7 @@ fn validation_rules() {
             m.yaml#4 ConsumerGroup shop/readers spec.autoscaling.maxReplicas: maxReplicas must not be below minReplicas
             m.yaml#4 ConsumerGroup shop/readers spec.maxLag: at least one of records and seconds is required
             m.yaml#4 ConsumerGroup shop/readers spec.offsetReset.to: exactly one of position, timestamp, offset and shiftBy is required
-            m.yaml#5 BrokerCluster shop/main spec.listeners: without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that
+            m.yaml#5 BrokerCluster shop/main spec.listeners: without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {plaintext: false}, or set insecure: true to accept that
             m.yaml#5 BrokerCluster shop/main spec.listeners[0]: type NodePort requires advertisedHost, a name or address of the nodes that clients can reach
             m.yaml#5 BrokerCluster shop/main spec.listeners[0].name: this name is reserved
             m.yaml#5 BrokerCluster shop/main spec.listeners[0].port: ports 9091, 9092, 9093 and 9644 are already in use
@@ -369,7 +374,10 @@ fn mistakes_about_backups_and_the_http_api_are_named() {
         (store("restore: {from: latest, time: yesterday}"), "spec.objectStorage.restore.time"),
         (cluster("config: {object.storage.url: 's3://b'}"), "use spec.objectStorage"),
         (cluster("config: {http.api.listener.name: BROKERS}"), "use spec.http"),
-        (cluster("security: {}, config: {HTTP_API_LISTEN: ':80'}"), "cannot be set together with security"),
+        (
+            cluster("security: {plaintext: true}, config: {HTTP_API_LISTEN: ':80'}"),
+            "cannot be set together with security",
+        ),
         (cluster("http: {login: Password}"), "a login needs spec.security"),
         (cluster("http: {login: None}, security: {plaintext: false}"), "needs port 9092"),
         (cluster("http: {port: 9191}"), "already in use"),
@@ -383,6 +391,29 @@ fn mistakes_about_backups_and_the_http_api_are_named() {
         let found = findings(&invalid, "");
         assert!(found.contains(expected), "{invalid}{found}");
     }
-    assert!(findings(&cluster("http: {}, security: {}"), &cluster("http: {}")).contains("would require TLS"));
-    assert_eq!(findings(&cluster("http: {login: None}, security: {}"), &cluster("http: {}")), "");
+    assert!(
+        findings(&cluster("http: {}, security: {plaintext: true}"), &cluster("http: {}"))
+            .contains("would require TLS")
+    );
+    assert_eq!(
+        findings(&cluster("http: {login: None}, security: {plaintext: true}"), &cluster("http: {}")),
+        ""
+    );
+}
+
+#[test]
+fn only_a_running_cluster_may_leave_its_storage_and_its_plaintext_port_unstated() {
+    let findings = |new: &str, old: &str| {
+        lines(Checker::new().unwrap().check(&parse("m", new).unwrap(), &parse("old", old).unwrap()))
+    };
+    let old = unstated("security: {}");
+    let errors = findings(&old, "");
+    assert!(
+        errors.contains(millrace_crds::NEEDS_STORAGE) && errors.contains(millrace_crds::NEEDS_PLAINTEXT),
+        "{errors}"
+    );
+    assert_eq!(findings(&unstated("security: {}, image: next"), &old), "");
+    assert!(findings(&old, &unstated("")).contains(millrace_crds::NEEDS_PLAINTEXT));
+    assert!(findings(&old, &unstated("security: {plaintext: false}")).contains("would open again"));
+    assert_eq!(findings(&old, &unstated("security: {plaintext: true}")), "", "a rollback");
 }

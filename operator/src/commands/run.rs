@@ -43,6 +43,9 @@ pub(super) struct RunArgs {
     /// Seconds for which a broker must be ready before another one restarts or is evicted; more than DNS caches keep an address
     #[arg(long, env = "RESTART_PAUSE_SECONDS", default_value_t = RESTART_PAUSE.as_secs())]
     restart_pause_seconds: u64,
+    /// Namespaces whose pods may read the brokers' metrics, besides their clients; comma-separated, or * for all
+    #[arg(long, env = "SCRAPE_NAMESPACES", value_delimiter = ',', default_value = "monitoring")]
+    scrape_namespaces: Vec<String>,
     /// Address of the HTTP server with /metrics, /livez and /readyz
     #[arg(long, env = "HTTP_LISTEN", default_value = "[::]:8080")]
     http_listen: SocketAddr,
@@ -101,6 +104,7 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         () = stop.cancelled() => return Ok(ExitCode::SUCCESS),
     }
     let clusters = BrokerClusterController::new(Arc::clone(&context), args.image, args.namespace.clone())
+        .with_scrape_namespaces(args.scrape_namespaces)
         .with_restart_pause(Duration::from_secs(args.restart_pause_seconds));
     let controllers = run_controllers(context, Arc::new(clusters), is_ready.clone(), stop.clone());
     if args.leader_election {

@@ -19,6 +19,7 @@ use super::scale::Size;
 use super::start::START_UNKNOWN;
 use super::status::{StatusInput, status};
 use super::{ValidatedGroup, mirror, verdict, warnings};
+use crate::api::events::Event;
 use crate::conditions::{
     AUTOSCALING_BLOCKED, SCALING_LIMITED, STALLED, find_warning, is_true, set_conditions,
 };
@@ -34,7 +35,6 @@ mod replicas;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(super) use events::Event;
 pub(super) use replicas::{Decision, decide};
 
 const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);

@@ -11,11 +11,11 @@ use millrace_crds::{
     Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy, GroupType,
 };
 use millrace_metadata::acls::ResourceKind;
-use millrace_metadata::config::PATIENCE;
+use millrace_metadata::config::{LAST_RESET, PATIENCE};
 use tokio::sync::Semaphore;
 
 use super::autoscale::Recommendations;
-use super::plan::{self, Event, Now, Observed, Outcome, Report, Target};
+use super::plan::{self, Now, Observed, Outcome, Report, Target};
 use super::reset::{self, ResetState};
 use super::scale::{set_replicas, size};
 use super::start::{self, START_UNKNOWN};
@@ -27,7 +27,7 @@ use crate::api::finalizer;
 use crate::conditions::{MOVED, SCALING_LIMITED, START_KNOWN, has};
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
-use crate::kafka::configs::ConfigChange;
+use crate::kafka::configs::{ConfigChange, operation};
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::objects::GroupScaling;
@@ -106,7 +106,7 @@ impl EntityResource for ConsumerGroup {
         // A group of another type is not deleted with this resource. After an error, its type is unknown.
         let is_own =
             if observation.is_ok() { unmanageable.is_none() } else { finalizer::is_set(reconciler.object) };
-        let needs_finalizer = is_own && reconciler.object.deletes_entity(&reconciler.status);
+        let needs_finalizer = is_own && reconciler.object.deletes_entity();
         if !reconciler.set_finalizer(needs_finalizer).await? {
             return Ok(Action::await_change());
         }
@@ -114,7 +114,7 @@ impl EntityResource for ConsumerGroup {
             return Err(problem.into());
         }
         let (mut observation, mut reset) = (observation?, None);
-        reconciler.keep_restored_offsets(monitor, group, &observation).await?;
+        reconciler.skip_old_reset(monitor, group, &observation).await?;
         let mut problem = reconciler.set_configs(monitor, group, &mut observation).await?;
         // The start depends on the configs, and members should not work without them.
         if problem.is_none()
@@ -125,6 +125,9 @@ impl EntityResource for ConsumerGroup {
         }
         if let Some(spec) = &group.reset {
             let (state, rejection) = reconciler.reset_offsets(monitor, group, spec, &mut observation).await?;
+            if matches!(state, ResetState::Committed(_)) {
+                record_reset(monitor.admin(), &group.id, &spec.id).await?;
+            }
             (reset, problem) = (Some(state), problem.or(rejection));
         }
         let start = reconciler.protect_start(monitor, group, &mut observation).await?;
@@ -146,23 +149,17 @@ impl EntityResource for ConsumerGroup {
             reconciler.scale(monitor, observed).await;
         monitor.set_load(&group.id, load);
 
-        for Event { is_warning, reason, note } in events {
-            if is_warning {
-                reconciler.warn(&reason, note).await;
-            } else {
-                reconciler.event(&reason, note).await;
-            }
-        }
+        reconciler.publish(events).await;
         let wait = reconciler.update_status_rate_limited(status).await?;
         failure.map_or_else(|| Ok(Action::requeue(wait.map_or(next_check, |wait| wait.min(next_check)))), Err)
     }
 
-    fn deletes_entity(&self, _: &ConsumerGroupStatus) -> bool {
-        self.spec.deletion_policy == Some(DeletionPolicy::Delete)
+    fn deletion_policy(&self) -> Option<DeletionPolicy> {
+        self.spec.deletion_policy
     }
 
     /// DeleteGroups deletes groups of all types, and a group may have been created since the last reconcile.
-    async fn is_foreign(&self, admin: &Admin) -> Result<bool, ClientError> {
+    async fn is_foreign(&self, _: &ConsumerGroupStatus, admin: &Admin) -> Result<bool, ClientError> {
         let (id, is_share) = (self.entity().name, self.spec.type_ == Some(GroupType::Share));
         groups::may_have_other_type(admin, id, is_share).await
     }
@@ -187,6 +184,17 @@ impl EntityResource for ConsumerGroup {
     }
 }
 
+/// Stores the id of a reset with the group, where it outlives the resource. Kafka's brokers reject the config.
+async fn record_reset(admin: &Admin, group: &str, id: &str) -> Result<(), ClientError> {
+    let stored = groups::alter_configs(admin, group, vec![operation(LAST_RESET, Some(id.to_owned()))], false);
+    stored.await.or_else(|error| Problem::from_rejection(error).map(drop))
+}
+
+async fn last_reset(admin: &Admin, group: &str) -> Result<Option<String>, ClientError> {
+    let configs = groups::configs(admin, vec![group.to_owned()]).await.remove(group).transpose()?;
+    Ok(configs.and_then(|mut configs| configs.remove(LAST_RESET)?.value))
+}
+
 impl EntityReconciler<'_, ConsumerGroup> {
     /// If the group belonged to a ConsumerGroup that was deleted, its offset resets are not repeated.
     async fn take_over(&mut self) -> Result<(), ReconcileError> {
@@ -208,32 +216,34 @@ impl EntityReconciler<'_, ConsumerGroup> {
         Ok(())
     }
 
-    /// A manifest that is applied again after a restore or beside a mirror may still have an old reset, and the status that
-    /// recorded it is lost. Repeating the reset would skip or repeat records.
-    async fn keep_restored_offsets(
+    /// A manifest that is applied again may still have an old reset, and the status that recorded it is lost. Repeating the reset
+    /// would skip or repeat records.
+    async fn skip_old_reset(
         &mut self,
         monitor: &ClusterMonitor,
         group: &ValidatedGroup,
         observation: &GroupObservation,
     ) -> Result<(), ReconcileError> {
         let is_new = self.status.group_id.is_none() && self.status.offset_reset_history.is_none();
+        let Some(spec) = group.reset.as_ref().filter(|_| is_new) else { return Ok(()) };
         let backup = monitor.cluster().and_then(|cluster| cluster.backup.as_ref()?.restored_from.clone());
         let cause = match backup {
             _ if !observation.mirrors.is_empty() => "the group reads a mirror",
             _ if !observation.exists() => return Ok(()),
             Some(_) => "the cluster was restored from a backup",
             None if observation.reads_promoted => "the group reads a former mirror",
+            None if last_reset(monitor.admin(), &group.id).await?.as_ref() == Some(&spec.id) => {
+                "an earlier ConsumerGroup had the same id"
+            }
             None => return Ok(()),
         };
 
-        if let Some(spec) = group.reset.as_ref().filter(|_| is_new) {
-            self.update_status(reset::status_without(&self.status, spec)).await?;
-            let note = format!(
-                "{cause}, so the reset {} may have been applied before; to reset the offsets, set a new id",
-                spec.id
-            );
-            self.warn("ResetSkipped", note).await;
-        }
+        self.update_status(reset::status_without(&self.status, spec)).await?;
+        let note = format!(
+            "{cause}, so the reset {} may have been applied before; to reset the offsets, set a new id",
+            spec.id
+        );
+        self.warn("ResetSkipped", note).await;
         Ok(())
     }
 

@@ -58,6 +58,7 @@ pub(super) fn expire(status: &mut ConsumerGroupStatus) {
             KEEPING_UP,
             Some(unknown),
             status.observed_generation,
+            k8s_openapi::jiff::Timestamp::now(),
         );
     }
 }

@@ -75,6 +75,13 @@ pub enum Health {
     Unreachable(String),
 }
 
+/// What the spec of a cluster gives a topic that sets nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TopicDefaults {
+    pub(crate) replication_factor: i16,
+    pub(crate) min_insync_replicas: usize,
+}
+
 /// The lag of the group that is furthest behind in a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupLag {
@@ -107,7 +114,7 @@ struct State {
     refusals: HashMap<String, bool>,
     cluster: Option<Arc<ClusterObservation>>,
     faults: BrokerFaults,
-    min_insync_replicas: Option<usize>,
+    topic_defaults: Option<TopicDefaults>,
     health: Health,
     failing_since: Option<Instant>,
 }
@@ -142,7 +149,7 @@ impl ClusterMonitor {
             refusals: HashMap::new(),
             cluster: None,
             faults: BrokerFaults::default(),
-            min_insync_replicas: None,
+            topic_defaults: None,
             health: Health::Unknown,
             failing_since: None,
         }));
@@ -199,14 +206,14 @@ impl ClusterMonitor {
         self.state.lock().faults.clone()
     }
 
-    /// The default of `min.insync.replicas` in the spec of the cluster; `None` until the cluster is reconciled.
-    pub fn min_insync_replicas(&self) -> Option<usize> {
-        self.state.lock().min_insync_replicas
+    /// `None` until the cluster is reconciled.
+    pub(crate) fn topic_defaults(&self) -> Option<TopicDefaults> {
+        self.state.lock().topic_defaults
     }
 
-    /// Returns whether the value has changed.
-    pub fn set_min_insync_replicas(&self, default: usize) -> bool {
-        self.state.lock().min_insync_replicas.replace(default) != Some(default)
+    /// Returns whether they have changed.
+    pub(crate) fn set_topic_defaults(&self, defaults: TopicDefaults) -> bool {
+        self.state.lock().topic_defaults.replace(defaults) != Some(defaults)
     }
 
     /// Sets the limit for each broker while replicas are copied to other brokers, in bytes per second.

@@ -261,7 +261,7 @@ pub async fn delete(admin: &Admin, name: &str) -> Result<(), ClientError> {
     ignore_unknown_topic(single_result(admin.delete_topics(vec![name.to_owned()]).await?)).map(|_| ())
 }
 
-fn topic_resource(name: &str) -> ConfigResource {
+pub(crate) fn topic_resource(name: &str) -> ConfigResource {
     ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() }
 }
 

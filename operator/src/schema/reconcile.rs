@@ -72,7 +72,7 @@ impl EntityResource for Schema {
             schema.references.iter().map(|it| topic_of(&it.subject).to_owned()).collect();
         reconciler.check_topics_in_scope(referenced.iter())?;
         let spec = &reconciler.object.spec;
-        if !reconciler.set_finalizer(spec.deletion_policy == Some(DeletionPolicy::Delete)).await? {
+        if !reconciler.set_finalizer(reconciler.object.deletes_entity()).await? {
             return Ok(Action::await_change());
         }
         let compatibility = spec.compatibility;
@@ -112,8 +112,12 @@ impl EntityResource for Schema {
         Ok(Action::requeue(if follows { REGISTRY_PERIOD } else { RESYNC_PERIOD }))
     }
 
-    fn deletes_entity(&self, status: &SchemaStatus) -> bool {
-        Self::is_established(status) && self.spec.deletion_policy == Some(DeletionPolicy::Delete)
+    fn deletion_policy(&self) -> Option<DeletionPolicy> {
+        self.spec.deletion_policy
+    }
+
+    async fn is_foreign(&self, status: &SchemaStatus, _: &Admin) -> Result<bool, ClientError> {
+        Ok(!Self::is_established(status))
     }
 
     /// The deletion is soft, because old records need their schemas.

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_client::{Admin, BrokerNode, ClientError, NewTopic};
+use millrace_client::{Admin, BrokerNode, ClientError, NewTopic, retention_setting};
 use millrace_crds::TopicOrigin;
 use millrace_protocol::ErrorCode;
 
 use super::ValidatedTopic;
 use super::plan::{TopicChange, TopicPlan, plan};
 use crate::conditions::BROKER_ERROR;
+use crate::kafka::configs::ConfigChange;
 use crate::kafka::connect::error_text;
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::{self, TopicObservation};
 use crate::problem::Problem;
+use crate::retention;
 
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
@@ -26,6 +28,8 @@ pub struct ApplyOutcome {
     /// Why the topic does not match its spec.
     pub problems: Vec<Problem>,
     pub creation: Creation,
+    /// The controller's warnings about a restore, such as the records that it lacks.
+    pub warnings: Vec<String>,
     /// An error that may be temporary, such as a timeout.
     pub error: Option<ClientError>,
 }
@@ -56,36 +60,15 @@ pub async fn apply(
     demanded: Option<i32>,
     timeout: Duration,
 ) -> ApplyOutcome {
-    apply_with_warnings(monitor, topic, current, origin, demanded, timeout).await.0
-}
-
-/// As [`apply`], and returns the controller's warnings about a restore, such as the records that it lacks.
-pub(crate) async fn apply_with_warnings(
-    monitor: &ClusterMonitor,
-    topic: &ValidatedTopic,
-    current: Option<Arc<TopicObservation>>,
-    origin: TopicOrigin,
-    demanded: Option<i32>,
-    timeout: Duration,
-) -> (ApplyOutcome, Vec<String>) {
     let outcome = ApplyOutcome { topic: current, ..ApplyOutcome::default() };
-    let mut attempt = Attempt {
-        monitor,
-        topic,
-        origin,
-        demanded,
-        brokers: Vec::new(),
-        timeout,
-        outcome,
-        warnings: Vec::new(),
-    };
+    let mut attempt = Attempt { monitor, topic, origin, demanded, brokers: Vec::new(), timeout, outcome };
     let result = attempt.run().await;
     let mut outcome = attempt.outcome;
     if let Err(error) = result {
         outcome.problems = vec![Problem::new(BROKER_ERROR, error_text(&error))];
         outcome.error = Some(error);
     }
-    (outcome, attempt.warnings)
+    outcome
 }
 
 struct Attempt<'a> {
@@ -96,7 +79,6 @@ struct Attempt<'a> {
     brokers: Vec<BrokerNode>,
     timeout: Duration,
     outcome: ApplyOutcome,
-    warnings: Vec<String>,
 }
 
 impl Attempt<'_> {
@@ -158,9 +140,10 @@ impl Attempt<'_> {
                 TopicChange::Config(change) => configs.push(change.clone()),
             }
         }
+        let admin = self.monitor.admin();
+        self.outcome.problems.extend(withhold_deletion(admin, self.topic, &mut configs).await);
         if !configs.is_empty() {
-            let operations = configs.iter().map(|change| change.operation()).collect();
-            let admin = self.monitor.admin();
+            let operations = configs.iter().map(ConfigChange::operation).collect();
             let result = topics::alter_configs(admin, &self.topic.name, operations, false).await;
             self.record(result, configs.into_iter().map(TopicChange::Config).collect())?;
         }
@@ -190,7 +173,7 @@ impl Attempt<'_> {
         };
         match result {
             Ok((created, warnings)) => {
-                self.warnings = warnings;
+                self.outcome.warnings = warnings;
                 let id = if created.id.is_zero() { String::new() } else { created.id.to_string() };
                 (self.outcome.creation, self.origin) = match self.topic.restore_from {
                     Some(_) => (Creation::Restored(id), TopicOrigin::Adopted),
@@ -244,6 +227,19 @@ impl Attempt<'_> {
     }
 }
 
+/// Takes the changes of retention and compaction out of `configs` if they need a confirmation, and says so.
+async fn withhold_deletion(
+    admin: &Admin,
+    topic: &ValidatedTopic,
+    configs: &mut Vec<ConfigChange>,
+) -> Option<Problem> {
+    let (resource, confirmed) = (topics::topic_resource(&topic.name), topic.confirm_deletion.as_deref());
+    let operations = Vec::from_iter(configs.iter().map(ConfigChange::operation));
+    let problem = retention::check(admin, &resource, &operations, confirmed).await?;
+    configs.retain(|change| retention_setting(&change.name).is_none());
+    Some(problem)
+}
+
 /// Reports changes that the brokers accepted, but that are still planned, instead of repeating them forever.
 fn invisible_changes(plan: &TopicPlan, applied: &[TopicChange]) -> Option<Problem> {
     let repeated = plan.changes.iter().filter(|change| applied.contains(change));
@@ -253,7 +249,12 @@ fn invisible_changes(plan: &TopicPlan, applied: &[TopicChange]) -> Option<Proble
 }
 
 /// Validates a plan without applying it. Returns the reasons for which the brokers would reject it.
-pub async fn rejections(admin: &Admin, topic: &str, plan: &TopicPlan) -> Result<Vec<Problem>, ClientError> {
+pub async fn rejections(
+    admin: &Admin,
+    wanted: &ValidatedTopic,
+    plan: &TopicPlan,
+) -> Result<Vec<Problem>, ClientError> {
+    let topic = wanted.name.as_str();
     let (mut results, mut configs) = (Vec::new(), Vec::new());
     for change in &plan.changes {
         match change {
@@ -267,13 +268,17 @@ pub async fn rejections(admin: &Admin, topic: &str, plan: &TopicPlan) -> Result<
             }
             // Kafka has no validation for it.
             TopicChange::Reassign { .. } => {}
-            TopicChange::Config(change) => configs.push(change.operation()),
+            TopicChange::Config(change) => configs.push(change.clone()),
         }
     }
+    let withheld = withhold_deletion(admin, wanted, &mut configs).await;
     if !configs.is_empty() {
-        results.push(topics::alter_configs(admin, topic, configs, true).await);
+        results.push(
+            topics::alter_configs(admin, topic, configs.iter().map(ConfigChange::operation).collect(), true)
+                .await,
+        );
     }
-    results.into_iter().filter_map(Result::err).map(Problem::from_rejection).collect()
+    results.into_iter().filter_map(Result::err).map(Problem::from_rejection).chain(withheld.map(Ok)).collect()
 }
 
 #[cfg(test)]

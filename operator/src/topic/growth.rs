@@ -7,6 +7,7 @@ use millrace_crds::{GrowthBaseline, Topic, TopicAutoscaling, TopicStatus};
 use super::autoscale::Expansion;
 use super::decide::{Observed, Step, check_policy, decide};
 use super::evidence::store;
+use super::plan::TopicChange;
 use super::{ValidatedTopic, mirror};
 use crate::api::error::ReconcileError;
 use crate::entity::EntityReconciler;
@@ -23,6 +24,16 @@ pub(super) struct Growth {
     pub(super) blocked: Option<Problem>,
     /// Why the topic does not get the partitions of its spec.
     pub(super) refused: Option<Problem>,
+}
+
+impl Growth {
+    /// Why autoscaling has asked for this change, if it has.
+    pub(super) fn cause_of(&self, change: &TopicChange) -> Option<&str> {
+        let expansion = self.expansion.as_ref()?;
+        let is_demanded =
+            matches!(change, TopicChange::AddPartitions { to, .. } if *to == expansion.partitions);
+        is_demanded.then_some(&expansion.reason)
+    }
 }
 
 impl EntityReconciler<'_, Topic> {

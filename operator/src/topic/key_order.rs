@@ -242,6 +242,7 @@ impl EntityReconciler<'_, Topic> {
             KEY_ORDER_KEPT,
             condition,
             self.generation(),
+            Timestamp::now(),
         );
         self.update_status(status).await
     }

@@ -9,8 +9,8 @@ use crate::problem::Problem;
 
 pub(super) const STOPPED: &str = "Stopped";
 
-/// A mirror can fill an empty topic that the Topic has created. Its records and configs then come from the source, so the Topic
-/// must not delete or reset them. The namespace keeps its rights as the creator.
+/// A mirror can fill an empty topic that the Topic has created. Its configs then come from the source, so the Topic
+/// must not reset them. The namespace keeps its rights as the creator.
 pub(super) fn adopt(status: &mut TopicStatus, topic: &TopicObservation, namespace: &str) {
     if status.origin == Some(TopicOrigin::Created) && topic.configs.contains_key(MIRROR_STATE) {
         status.origin = Some(TopicOrigin::Adopted);

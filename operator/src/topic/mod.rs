@@ -13,6 +13,7 @@ mod key_order;
 pub(crate) mod mirror;
 pub mod plan;
 pub mod reconcile;
+mod report;
 pub mod status;
 pub mod validate;
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use millrace_client::{Assignment, BrokerNode, NewTopic, Placement, TopicPartition};
 use millrace_crds::TopicOrigin;
-use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM, is_mirror_key};
+use millrace_metadata::config::{
+    CREATOR_NAMESPACE, DEAD_LETTER_ENABLE, HELD_PARTITIONS, QueueTopic, RESTORE_FROM, RETENTION_QUEUE,
+    is_mirror_key,
+};
 
 use super::{ValidatedTopic, mirror};
 use crate::kafka::configs::{ConfigChange, diff};
@@ -43,7 +46,7 @@ pub struct TopicPlan {
 ///
 /// A config that the spec does not name returns to its default if the operator created the topic. If the
 /// topic was adopted, the config keeps its value: without `cleanup.policy=compact`, for example, the topic
-/// would lose records. It also keeps additional replicas. The throttles of a reassignment and a hold remain as well.
+/// would lose records. It also keeps additional replicas. A config with another owner remains in any case.
 pub fn plan(
     topic: &ValidatedTopic,
     current: Option<&TopicObservation>,
@@ -90,23 +93,38 @@ pub fn plan(
     let configs = diff(&topic.configs, &current.configs)
         .into_iter()
         .filter(|change| change.name != CREATOR_NAMESPACE && !is_mirror_key(&change.name));
-    let is_temporary = |change: &ConfigChange| {
-        change.name == HELD_PARTITIONS || throttle::REPLICAS.contains(&change.name.as_str())
-    };
-    let configs = configs
-        .filter(|change| change.to.is_some() || origin == TopicOrigin::Created && !is_temporary(change));
+    let configs = configs.filter(|change| {
+        change.to.is_some() || origin == TopicOrigin::Created && !has_another_owner(&change.name, current)
+    });
     plan.changes.extend(configs.map(TopicChange::Config));
     plan
 }
 
-/// The change that gives all partitions the number of replicas in the spec.
+/// Whether a config belongs to a hold, to a reassignment, or to the queue whose jobs or dead letters the topic has.
+fn has_another_owner(name: &str, topic: &TopicObservation) -> bool {
+    let is_set = |name| {
+        let value = topic.configs.get(name).and_then(|config| config.value.as_deref());
+        value.is_some_and(|value| !["", "false"].contains(&value))
+    };
+    let queues =
+        [(RETENTION_QUEUE, QueueTopic::Jobs("")), (DEAD_LETTER_ENABLE, QueueTopic::DeadLetters(Some("")))];
+    let mut of_queue = queues
+        .into_iter()
+        .filter(|(mark, _)| is_set(*mark))
+        .flat_map(|(_, kind)| kind.initial_settings(None));
+    name == HELD_PARTITIONS || throttle::REPLICAS.contains(&name) || of_queue.any(|(own, _)| own == name)
+}
+
+/// The change that gives all partitions the number of replicas in the spec, or at least the cluster's default.
 fn reassignment(
     topic: &ValidatedTopic,
     current: &TopicObservation,
     origin: TopicOrigin,
     brokers: &[BrokerNode],
 ) -> Result<Option<TopicChange>, Problem> {
-    let Some(wanted) = topic.replication_factor else { return Ok(None) };
+    let default = topic.default_replication_factor.filter(|_| origin == TopicOrigin::Created);
+    let Some(wanted) = topic.replication_factor.or(default) else { return Ok(None) };
+    let is_stated = topic.replication_factor.is_some();
     let (to, from) = (i32::from(wanted), current.replication_factor());
     let (count, name) = (usize::try_from(wanted).unwrap_or(1), Arc::<str>::from(topic.name.as_str()));
     let most = current.partitions.iter().map(|one| one.replicas.len()).max().unwrap_or(0);
@@ -118,7 +136,9 @@ fn reassignment(
         return Err(Problem::new("TooManyReplicas", message));
     }
     let mut placement = Placement::new(brokers, current.partitions.iter().map(|one| &*one.replicas));
-    let different = (0..).zip(&current.partitions).filter(|(_, one)| one.replicas.len() != count);
+    let different = (0..)
+        .zip(&current.partitions)
+        .filter(|(_, one)| one.replicas.len() < count || is_stated && one.replicas.len() > count);
     let assignments = different.map(|(number, one)| {
         Some((
             TopicPartition::new(Arc::clone(&name), number),
@@ -126,6 +146,10 @@ fn reassignment(
         ))
     });
     let Some(assignments) = assignments.collect::<Option<Vec<_>>>() else {
+        // The default rises before the new brokers run.
+        if !is_stated {
+            return Ok(None);
+        }
         let message = format!(
             "replicationFactor is {to}, but the cluster has only {} brokers; add brokers, or set it to {from}",
             brokers.len()
@@ -299,6 +323,37 @@ mod tests {
                 "TooManyReplicas: the topic has 2 replicas instead of 1, and was not created by this Topic, so they are kept; set replicationFactor to 2, or remove replicas with kafka-reassign-partitions"
             ],
         );
+    }
+
+    #[test]
+    fn a_created_topic_rises_to_the_default_of_the_cluster_and_never_falls() {
+        let changes = |origin, replicas: &[i32], default| {
+            let spec = serde_yaml::from_str("clusterRef: {name: main}").unwrap();
+            let wanted = ValidatedTopic {
+                default_replication_factor: Some(default),
+                ..validate("orders", &spec).unwrap()
+            };
+            let brokers = [1, 2, 3].map(|id| BrokerNode { id, host: "h".into(), port: 9092, rack: None });
+            let plan = plan(&wanted, Some(&topic(2, replicas, &[])), origin, None, &brokers);
+            assert_eq!(plan.problems, []);
+            Vec::from_iter(plan.changes.iter().map(ToString::to_string)).join("; ")
+        };
+        assert_eq!(changes(TopicOrigin::Created, &[1], 3), "replicas changed from 1 to 3");
+        assert_eq!(changes(TopicOrigin::Created, &[1, 2, 3], 1), "");
+        assert_eq!(changes(TopicOrigin::Created, &[1], 4), "", "it waits for the fourth broker");
+        assert_eq!(changes(TopicOrigin::Adopted, &[1], 3), "");
+    }
+
+    #[test]
+    fn the_configs_that_protect_jobs_remain() {
+        let with = |kind: QueueTopic<'static>| {
+            let settings = kind.initial_settings(None).into_iter().chain([("segment.ms", "5")]);
+            let configs = Vec::from_iter(settings.map(|(name, value)| (name, value, ConfigType::Text)));
+            Some((topic(1, &[1], &configs), None))
+        };
+        for kind in [QueueTopic::Jobs("mails"), QueueTopic::DeadLetters(Some("9"))] {
+            check(TopicOrigin::Created, "", with(kind), expect!["segment.ms set from 5 to the default"]);
+        }
     }
 
     #[test]

@@ -6,28 +6,17 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
-use millrace_crds::{DeletionPolicy, Topic, TopicOrigin, TopicSpec, TopicStatus};
+use millrace_crds::{DeletionPolicy, Topic, TopicOrigin, TopicStatus};
 use millrace_metadata::acls::ResourceKind;
-use millrace_metadata::config::MIRROR_STATE;
 use tokio::sync::Semaphore;
 
-use super::apply::{ApplyOutcome, Creation, apply_with_warnings};
-use super::autoscale::{Demand, Expansion};
-use super::growth::Growth;
-use super::plan::{TOO_FEW_BROKERS, TopicChange};
-use super::status::{
-    REASSIGNING, StatusInput, TOPIC_EXISTS, add_restore_warnings, before_creation, creator,
-    origin_of_existing, set_fault_tolerance, set_hanging_transactions, set_not_enough_replicas, set_restored,
-    status, with_creator,
-};
+use super::apply::apply;
+use super::autoscale::Demand;
+use super::report::{Report, report};
+use super::status::{StatusInput, before_creation, creator, origin_of_existing, with_creator};
 use super::validate::{ValidatedTopic, topic_name, validate};
 use super::{creators, mirror};
 use crate::api::error::ReconcileError;
-use crate::conditions::{
-    AUTOSCALING_BLOCKED, FAULT_TOLERANT, HANGING_TRANSACTION, MIRRORING, READY, RESTORED, RESTORING, find,
-    has_new_reason, is_true, replace_condition,
-};
-use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::monitor::ClusterMonitor;
@@ -36,17 +25,8 @@ use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_deleted};
 use crate::user::scope::NOT_ALLOWED;
 
-const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
-/// Requeue delay while partitions are held, or wait for a hold.
-const HOLD_PERIOD: Duration = Duration::from_secs(3);
-/// Requeue delay while the cluster has too few brokers. No event reports a new one.
-const BROKERS_PERIOD: Duration = Duration::from_secs(15);
-/// Requeue delay of a mirror. Its phase is in a config, which the monitor reads only once a minute.
-const MIRROR_PERIOD: Duration = Duration::from_secs(10);
 /// How long to wait until a change is visible in the brokers' metadata.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Requeue delay while a created topic is not visible yet.
-const CREATING_PERIOD: Duration = Duration::from_millis(500);
 
 impl EntityResource for Topic {
     type Validated = ValidatedTopic;
@@ -121,8 +101,7 @@ impl EntityResource for Topic {
             None if topic.restore_from.is_some() => TopicOrigin::Adopted,
             None => TopicOrigin::Created,
         };
-        let needs_finalizer = deletion_policy(&reconciler.object.spec, origin) == DeletionPolicy::Delete;
-        if !reconciler.set_finalizer(needs_finalizer).await? {
+        if !reconciler.set_finalizer(reconciler.object.deletes_entity()).await? {
             return Ok(Action::await_change());
         }
         if current.is_none() {
@@ -130,91 +109,68 @@ impl EntityResource for Topic {
             status.origin.take_if(|_| origin == TopicOrigin::Adopted);
             reconciler.update_status(status).await?;
         }
-        let Growth { expansion, blocked, refused } =
-            reconciler.prepare_growth(monitor, topic, current.as_deref()).await?;
-        let allowed =
-            ValidatedTopic { partitions: topic.partitions.filter(|_| refused.is_none()), ..topic.clone() };
-        let demanded = expansion.as_ref().map(|expansion| expansion.partitions);
-        let (mut outcome, restore_warnings) =
-            apply_with_warnings(monitor, &allowed, current, origin, demanded, VISIBLE_TIMEOUT).await;
-        let is_held = refused.is_some()
-            || outcome.topic.as_ref().is_some_and(|topic| topic.hold().is_some())
-            || topic.keeps_key_order() && !outcome.applied.is_empty();
-        outcome.problems.extend(refused);
+
+        let (growth, defaults) =
+            (reconciler.prepare_growth(monitor, topic, current.as_deref()).await?, monitor.topic_defaults());
+        let topic = &ValidatedTopic {
+            partitions: topic.partitions.filter(|_| growth.refused.is_none()),
+            default_replication_factor: defaults.map(|defaults| defaults.replication_factor),
+            ..topic.clone()
+        };
+        let demanded = growth.expansion.as_ref().map(|expansion| expansion.partitions);
+        let mut outcome = apply(monitor, topic, current, origin, demanded, VISIBLE_TIMEOUT).await;
+        outcome.problems.extend(growth.refused.clone());
+        if outcome.applied.iter().any(|change| growth.cause_of(change).is_some()) {
+            reconciler.controller.scaling.lock().entry(reconciler.key.clone()).and_modify(Demand::reset);
+        }
         if let Some(observed) = &outcome.topic {
             reconciler.advance_hold(monitor, &topic.name, observed).await?;
         }
-        let (generation, stats) = (reconciler.generation(), monitor.topic_stats(&topic.name));
-        let input = StatusInput { name: &topic.name, generation, stats, outcome: &outcome };
-        let mut status = status(&reconciler.status, &input, Timestamp::now());
-        if let (Some(topic), Some(default)) = (&outcome.topic, monitor.min_insync_replicas()) {
-            set_not_enough_replicas(&mut status, &reconciler.status, topic, default, Timestamp::now());
-            set_fault_tolerance(&mut status, topic, default, Timestamp::now());
-        }
+
         let hanging = monitor.hanging_transactions(&topic.name);
-        if let Some(hanging) = &hanging {
-            set_hanging_transactions(&mut status, hanging, Timestamp::now());
-        }
-        set_restored(
-            &mut status,
-            &reconciler.status,
-            topic.restore_from.is_some(),
-            &outcome,
-            Timestamp::now(),
-        );
-        add_restore_warnings(&mut status, &restore_warnings);
-        for warning in restore_warnings {
-            reconciler.warn(RESTORED, warning).await;
-        }
-        let blocked = blocked.map(|problem| is_true(AUTOSCALING_BLOCKED, problem.reason, problem.message));
-        replace_condition(
-            &mut status.conditions,
-            &reconciler.status.conditions,
-            AUTOSCALING_BLOCKED,
-            blocked,
-            generation,
-        );
-        let mirroring = outcome.topic.as_deref().and_then(mirror::condition);
-        replace_condition(
-            &mut status.conditions,
-            &reconciler.status.conditions,
-            MIRRORING,
-            mirroring,
-            generation,
-        );
-        // The monitor does not report the end of a transaction that only an earlier operator has seen.
-        let is_unconfirmed = hanging.is_none() && find(&status.conditions, HANGING_TRANSACTION).is_some();
-        reconciler.publish_events(&topic.name, &outcome, expansion.as_ref(), &status).await;
-        // First, because a Topic with Retain can be deleted as soon as it is Ready.
+        let input = StatusInput {
+            name: &topic.name,
+            generation: reconciler.generation(),
+            stats: monitor.topic_stats(&topic.name),
+            outcome: &outcome,
+            has_source: topic.restore_from.is_some(),
+            min_insync_replicas: defaults.map(|defaults| defaults.min_insync_replicas),
+            hanging: hanging.as_deref(),
+            blocked: growth.blocked.as_ref(),
+        };
+        let Report { status, events, next_check } =
+            report(&reconciler.status, topic, &growth, &input, Timestamp::now());
+        reconciler.publish(events).await;
+        // First, because a Topic without a finalizer can be deleted as soon as it is Ready.
         if reconciler.object.has_created(&status) {
             reconciler.record_creator(&status, Some(&reconciler.key.namespace)).await;
             reconciler.back_up_creator(monitor.admin(), outcome.topic.as_deref()).await;
         }
         let wait = reconciler.update_status_rate_limited(status).await?;
-        if let Some(error) = outcome.error {
-            return Err(error.into());
-        }
-        let period = match outcome.topic {
-            None if outcome.problems.is_empty() => CREATING_PERIOD,
-            _ if is_held => HOLD_PERIOD,
-            Some(ref observed) if observed.is_mirror() => MIRROR_PERIOD,
-            _ if is_unconfirmed || outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
-            _ if topic.autoscaling.is_some() => AUTOSCALING_PERIOD,
-            _ => RESYNC_PERIOD,
-        };
-        Ok(Action::requeue(wait.map_or(period, |wait| wait.min(period))))
+        let requeue = Action::requeue(wait.map_or(next_check, |wait| wait.min(next_check)));
+        outcome.error.map_or(Ok(requeue), |error| Err(error.into()))
     }
 
-    fn deletes_entity(&self, status: &TopicStatus) -> bool {
-        status.origin.is_some_and(|origin| deletion_policy(&self.spec, origin) == DeletionPolicy::Delete)
+    fn deletion_policy(&self) -> Option<DeletionPolicy> {
+        self.spec.deletion_policy
     }
 
-    /// The topic may have become a mirror since the last reconcile, and then counts as adopted.
-    async fn is_foreign(&self, admin: &Admin) -> Result<bool, ClientError> {
-        if self.spec.deletion_policy.is_some() {
-            return Ok(false);
-        }
-        Ok(!admin.topic_setting(vec![self.entity().name], MIRROR_STATE).await?.is_empty())
+    fn note_if_retained(&self) -> Option<String> {
+        let name = self.status.as_ref().filter(|status| status.topic_id.is_some())?.topic_name.as_ref()?;
+        Some(format!(
+            "Topic {} was deleted, and its topic keeps its records. To delete them, run millrace topics delete {name}, or apply \
+             the Topic with deletionPolicy: Delete, and delete it when it is Ready",
+            ObjectKey::of(self)
+        ))
+    }
+
+    /// Another client may have replaced the topic since the last reconcile.
+    async fn is_foreign(&self, status: &TopicStatus, admin: &Admin) -> Result<bool, ClientError> {
+        let name = self.entity().name;
+        let current = topics::describe(admin, vec![name.clone()]).await?.remove(&name).transpose()?.flatten();
+        let is_replaced =
+            current.zip(status.topic_id.as_ref()).is_some_and(|(view, id)| view.id.to_string() != *id);
+        Ok(is_replaced || !Self::is_established(status))
     }
 
     async fn delete(admin: &Admin, name: &str) -> Result<(), ClientError> {
@@ -228,19 +184,6 @@ impl EntityResource for Topic {
     fn forget(monitor: &ClusterMonitor, name: &str) {
         monitor.forget_topic(name);
     }
-}
-
-/// The brokers reject a new topic with the second reason.
-fn needs_brokers(problem: &Problem) -> bool {
-    [TOO_FEW_BROKERS, "InvalidReplicationFactor"].contains(&problem.reason)
-}
-
-/// By default, only topics that the operator created are deleted.
-fn deletion_policy(spec: &TopicSpec, origin: TopicOrigin) -> DeletionPolicy {
-    spec.deletion_policy.unwrap_or(match origin {
-        TopicOrigin::Created => DeletionPolicy::Delete,
-        TopicOrigin::Adopted => DeletionPolicy::Retain,
-    })
 }
 
 impl EntityReconciler<'_, Topic> {
@@ -318,62 +261,6 @@ impl EntityReconciler<'_, Topic> {
             self.warn("CreatorNotRecorded", note).await;
         }
     }
-
-    async fn publish_events(
-        &self,
-        name: &str,
-        outcome: &ApplyOutcome,
-        expansion: Option<&Expansion>,
-        status: &TopicStatus,
-    ) {
-        let is_adopted = |status: &TopicStatus| status.origin == Some(TopicOrigin::Adopted);
-        let is_created = matches!(outcome.creation, Creation::Created(_) | Creation::Restored(_));
-        if is_adopted(status) && !is_adopted(&self.status) && !is_created {
-            self.event("Adopted", format!("topic {name} existed and is managed from now on")).await;
-        }
-        if let (Some(before), Some(after)) = (&self.status.topic_id, &status.topic_id)
-            && before != after
-            && !is_created
-        {
-            let note = format!(
-                "topic {name} was deleted and created again: its id changed from {before} to {after}"
-            );
-            self.warn("Replaced", note).await;
-        }
-        for change in &outcome.applied {
-            let (reason, cause) = match (change, expansion) {
-                (TopicChange::Create(_), _) => ("Created", String::new()),
-                (TopicChange::AddPartitions { to, .. }, Some(expansion)) if expansion.partitions == *to => {
-                    if let Some(demand) = self.controller.scaling.lock().get_mut(&self.key) {
-                        demand.reset();
-                    }
-                    ("Autoscaled", format!(": {}", expansion.reason))
-                }
-                (TopicChange::AddPartitions { .. }, _) => ("PartitionsAdded", String::new()),
-                (TopicChange::Reassign { .. }, _) => ("ReplicasChanged", String::new()),
-                (TopicChange::Config(_), _) => ("ConfigChanged", String::new()),
-            };
-            self.event(reason, format!("topic {name}: {change}{cause}")).await;
-        }
-        self.warn_if_new(find(&status.conditions, FAULT_TOLERANT)).await;
-        self.warn_if_new(find(&status.conditions, RESTORED).filter(|it| it.reason == TOPIC_EXISTS)).await;
-        if let Some(hanging) = find(&status.conditions, HANGING_TRANSACTION)
-            && has_new_reason(&self.status.conditions, hanging)
-        {
-            self.warn(HANGING_TRANSACTION, hanging.message.clone()).await;
-        }
-        if let Some(stopped) =
-            find(&status.conditions, MIRRORING).filter(|mirroring| mirroring.reason == mirror::STOPPED)
-            && has_new_reason(&self.status.conditions, stopped)
-        {
-            self.warn("MirrorStopped", stopped.message.clone()).await;
-        }
-        if outcome.error.is_none() {
-            let ready = find(&status.conditions, READY)
-                .filter(|ready| ![REASSIGNING, RESTORING].contains(&ready.reason.as_str()));
-            self.warn_if_new(ready).await;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -389,17 +276,5 @@ mod tests {
         let mut topic = Topic::default();
         topic.metadata.namespace = Some("own".to_owned());
         assert_eq!(statuses.map(|status| topic.has_created(&status)), [true, false, false, false]);
-    }
-
-    #[test]
-    fn an_adopted_topic_is_deleted_only_if_the_spec_says_so() {
-        use DeletionPolicy::{Delete, Retain};
-        let policy = |deletion_policy, origin| {
-            super::deletion_policy(&TopicSpec { deletion_policy, ..TopicSpec::default() }, origin)
-        };
-        assert_eq!(policy(None, TopicOrigin::Created), Delete);
-        assert_eq!(policy(None, TopicOrigin::Adopted), Retain);
-        assert_eq!(policy(Some(Delete), TopicOrigin::Adopted), Delete);
-        assert_eq!(policy(Some(Retain), TopicOrigin::Created), Retain);
     }
 }

@@ -5,9 +5,10 @@ use millrace_crds::{Condition, ConditionStatus, TopicOrigin, TopicStatus};
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 
 use super::apply::{ApplyOutcome, Creation};
+use super::mirror;
 use crate::conditions::{
-    FAULT_TOLERANT, HANGING_TRANSACTION, READY, RESTORED, RESTORING, find, is_false, is_true,
-    merge_conditions, rfc3339, set_conditions, update_conditions,
+    AUTOSCALING_BLOCKED, FAULT_TOLERANT, HANGING_TRANSACTION, MIRRORING, READY, RESTORED, RESTORING, find,
+    is_false, is_true, merge_conditions, replace_condition, rfc3339, set_conditions, update_conditions,
 };
 use crate::kafka::hanging::HangingTransaction;
 use crate::kafka::monitor::{DisplayedStats, TopicStats};
@@ -30,6 +31,30 @@ pub struct StatusInput<'a> {
     pub generation: Option<i64>,
     pub stats: TopicStats,
     pub outcome: &'a ApplyOutcome,
+    /// Whether the spec has `restoreFrom`.
+    pub has_source: bool,
+    /// The cluster's `min.insync.replicas`, once it is known.
+    pub min_insync_replicas: Option<usize>,
+    /// `None` until the monitor has looked for them.
+    pub hanging: Option<&'a [HangingTransaction]>,
+    /// Why autoscaling adds no partitions.
+    pub blocked: Option<&'a Problem>,
+}
+
+impl<'a> StatusInput<'a> {
+    /// With nothing but the outcome.
+    pub fn new(name: &'a str, outcome: &'a ApplyOutcome) -> Self {
+        Self {
+            name,
+            generation: None,
+            stats: TopicStats::default(),
+            outcome,
+            has_source: false,
+            min_insync_replicas: None,
+            hanging: None,
+            blocked: None,
+        }
+    }
 }
 
 /// The status before the topic is created. With it, an operator that crashes after the creation knows that it
@@ -45,7 +70,7 @@ pub fn before_creation(before: &TopicStatus, name: &str) -> TopicStatus {
 }
 
 /// The origin of a topic that exists with `id`. If the id has changed, another client has deleted the topic and created
-/// it again, so the operator must not delete its records.
+/// it again, so it keeps its configs and replicas.
 pub fn origin_of_existing(before: &TopicStatus, id: &str) -> Option<TopicOrigin> {
     let is_other = before.topic_id.as_ref().is_some_and(|known| known != id);
     if is_other { Some(TopicOrigin::Adopted) } else { before.origin }
@@ -57,7 +82,7 @@ pub fn creator<'a>(status: &'a TopicStatus, namespace: &'a str) -> Option<&'a st
 }
 
 /// The status of a Topic in `namespace` whose topic has this `id`, and was created by the namespace `recorded`. A new Topic
-/// adopts a topic of its own namespace like any other, so that deleting it again keeps the records by default.
+/// adopts a topic of its own namespace like any other.
 pub fn with_creator(before: &TopicStatus, id: &str, namespace: &str, recorded: Option<&str>) -> TopicStatus {
     let mut status = before.clone();
     if recorded == Some(namespace) {
@@ -71,6 +96,33 @@ pub fn with_creator(before: &TopicStatus, id: &str, namespace: &str, recorded: O
 
 /// The status after the changes were applied.
 pub fn status(before: &TopicStatus, input: &StatusInput<'_>, now: Timestamp) -> TopicStatus {
+    let (outcome, mut status) = (input.outcome, figures(before, input, now));
+    if let (Some(topic), Some(default)) = (&outcome.topic, input.min_insync_replicas) {
+        set_not_enough_replicas(&mut status, before, topic, default, now);
+        set_fault_tolerance(&mut status, topic, default, now);
+    }
+    if let Some(hanging) = input.hanging {
+        set_hanging_transactions(&mut status, hanging, now);
+    }
+    set_restored(&mut status, before, input.has_source, outcome, now);
+
+    let blocked = input.blocked.map(|problem| is_true(AUTOSCALING_BLOCKED, problem.reason, &problem.message));
+    let mirroring = outcome.topic.as_deref().and_then(mirror::condition);
+    for (type_, condition) in [(AUTOSCALING_BLOCKED, blocked), (MIRRORING, mirroring)] {
+        replace_condition(
+            &mut status.conditions,
+            &before.conditions,
+            type_,
+            condition,
+            input.generation,
+            now,
+        );
+    }
+    status
+}
+
+/// The status with the new figures and the condition Ready.
+fn figures(before: &TopicStatus, input: &StatusInput<'_>, now: Timestamp) -> TopicStatus {
     let outcome = input.outcome;
     let status = TopicStatus {
         origin: origin(before.origin, outcome),
@@ -108,7 +160,7 @@ fn min_insync_replicas(topic: &TopicObservation, default: usize) -> usize {
 
 /// Sets Ready to false while partitions reject writes with `acks=all`. As in Kafka, a partition never needs more replicas in sync
 /// than it has. `before` is the previous status.
-pub fn set_not_enough_replicas(
+fn set_not_enough_replicas(
     status: &mut TopicStatus,
     before: &TopicStatus,
     topic: &TopicObservation,
@@ -131,12 +183,7 @@ pub fn set_not_enough_replicas(
 
 /// Sets the condition FaultTolerant while the topic has several replicas and needs all of them, and removes it otherwise.
 /// `default` is the cluster's `min.insync.replicas`.
-pub fn set_fault_tolerance(
-    status: &mut TopicStatus,
-    topic: &TopicObservation,
-    default: usize,
-    now: Timestamp,
-) {
+fn set_fault_tolerance(status: &mut TopicStatus, topic: &TopicObservation, default: usize, now: Timestamp) {
     let minimum = min_insync_replicas(topic, default);
     let counts = topic.partitions.iter().map(|partition| partition.replicas.len());
     let Some(replicas) = counts.filter(|replicas| (2..=minimum).contains(replicas)).min() else {
@@ -157,7 +204,7 @@ pub fn set_fault_tolerance(
 
 /// Sets the condition HangingTransaction, which names the oldest one, or removes it. The message contains nothing that changes
 /// while the transactions hang.
-pub fn set_hanging_transactions(status: &mut TopicStatus, hanging: &[HangingTransaction], now: Timestamp) {
+fn set_hanging_transactions(status: &mut TopicStatus, hanging: &[HangingTransaction], now: Timestamp) {
     let Some(oldest) = hanging.iter().min_by_key(|one| (one.since_ms, one.partition)) else {
         status.conditions.retain(|condition| condition.type_ != HANGING_TRANSACTION);
         return;
@@ -192,7 +239,7 @@ pub fn set_hanging_transactions(status: &mut TopicStatus, hanging: &[HangingTran
 
 /// Sets the condition Restored in the `status` of a topic with `restoreFrom`, and removes it from that of others. `before` is the
 /// previous status.
-pub fn set_restored(
+fn set_restored(
     status: &mut TopicStatus,
     before: &TopicStatus,
     has_source: bool,
@@ -230,16 +277,10 @@ pub fn set_restored(
     let ready =
         (is_offline && restored.reason == RESTORING).then(|| is_false(READY, RESTORING, &restored.message));
     restored.message.extend(last.and_then(|last| last.message.get(last.message.find(WARNING)?..)));
+    restored.message.extend(outcome.warnings.iter().flat_map(|warning| [WARNING, warning.as_str()]));
     let new = ready.into_iter().chain([restored]).collect();
     status.conditions = merge_conditions(&status.conditions, new, status.observed_generation, now);
     status.conditions.sort_by_key(|condition| (condition.type_ != READY, condition.type_ == RESTORED));
-}
-
-/// Adds the controller's warnings to the condition Restored, where [`set_restored`] keeps them.
-pub(crate) fn add_restore_warnings(status: &mut TopicStatus, warnings: &[String]) {
-    if let Some(restored) = status.conditions.iter_mut().find(|condition| condition.type_ == RESTORED) {
-        restored.message.extend(warnings.iter().flat_map(|warning| [WARNING, warning.as_str()]));
-    }
 }
 
 fn origin(before: Option<TopicOrigin>, outcome: &ApplyOutcome) -> Option<TopicOrigin> {
@@ -298,7 +339,7 @@ mod tests {
     }
 
     fn after(before: &TopicStatus, outcome: &ApplyOutcome, stats: TopicStats) -> TopicStatus {
-        let input = StatusInput { name: "orders", generation: Some(3), stats, outcome };
+        let input = StatusInput { generation: Some(3), stats, ..StatusInput::new("orders", outcome) };
         status(before, &input, Timestamp::UNIX_EPOCH)
     }
 
@@ -444,23 +485,21 @@ mod tests {
             let partition = crate::kafka::topics::PartitionObservation { leader, ..Default::default() };
             let topic =
                 TopicObservation { id: id.into(), partitions: vec![partition], configs: Default::default() };
-            let outcome = ApplyOutcome { topic: Some(Arc::new(topic)), creation, ..ApplyOutcome::default() };
-            let input = StatusInput {
-                name: "orders",
-                generation: None,
-                stats: TopicStats::default(),
-                outcome: &outcome,
-            };
-            let mut after = status(before, &input, Timestamp::UNIX_EPOCH);
-            set_restored(&mut after, before, true, &outcome, Timestamp::UNIX_EPOCH);
-            after
+            let is_new = matches!(creation, Creation::Restored(_));
+            let warnings = Vec::from_iter(is_new.then(|| "records are missing".to_owned()));
+            let outcome =
+                ApplyOutcome { topic: Some(Arc::new(topic)), creation, warnings, ..ApplyOutcome::default() };
+            status(
+                before,
+                &StatusInput { has_source: true, ..StatusInput::new("orders", &outcome) },
+                Timestamp::UNIX_EPOCH,
+            )
         };
         let reasons =
             |status: &TopicStatus| Vec::from_iter(status.conditions.iter().map(|it| it.reason.clone()));
-        let mut restoring = next(&TopicStatus::default(), Creation::Restored("a".into()), "a", None);
+        let restoring = next(&TopicStatus::default(), Creation::Restored("a".into()), "a", None);
         assert_eq!(reasons(&restoring), [RESTORING, RESTORING]);
         assert_eq!(restoring.origin, Some(TopicOrigin::Adopted), "its old configs must remain");
-        add_restore_warnings(&mut restoring, &["records are missing".to_owned()]);
         let restored = next(&restoring, Creation::NotNeeded, "a", Some(0));
         assert_eq!(
             restored.conditions[1].message,

@@ -19,6 +19,9 @@ pub struct ValidatedTopic {
     pub partitions: Option<i32>,
     /// `None` for the broker's default.
     pub replication_factor: Option<i16>,
+    /// The cluster's default, to which a created topic rises without `replication_factor`. Only the controller knows it.
+    pub default_replication_factor: Option<i16>,
+    pub confirm_deletion: Option<String>,
     /// Configs with the value `None` are left alone.
     pub configs: BTreeMap<String, Option<String>>,
     pub autoscaling: Option<TopicAutoscaling>,
@@ -56,6 +59,8 @@ pub fn validate(object_name: &str, spec: &TopicSpec) -> Result<ValidatedTopic, P
         name: name.to_owned(),
         partitions: spec.partitions,
         replication_factor,
+        default_replication_factor: None,
+        confirm_deletion: spec.confirm_deletion.clone(),
         configs: configs(spec)?,
         autoscaling: spec.autoscaling.clone(),
         restore_from: spec.restore_from.as_ref().map(|restore| restore_source(name, restore)).transpose()?,

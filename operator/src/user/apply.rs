@@ -56,17 +56,8 @@ pub async fn quotas(admin: &Admin, user: QuotaMatch<'_>) -> Result<Quotas, Clien
 }
 
 /// Makes the brokers match the user, and checks that its credential logs in. If all is well, it writes nothing.
+/// With `closes_connections`, a password that replaces another one closes the connections of that one.
 pub async fn apply(
-    admin: &Admin,
-    user: &ValidatedUser,
-    settings: &ClientSettings,
-    observed: UserObservation,
-) -> ApplyOutcome {
-    apply_with(admin, user, settings, observed, false).await
-}
-
-/// As [`apply`]. With `closes_connections`, a new password closes the connections of earlier ones.
-pub async fn apply_with(
     admin: &Admin,
     user: &ValidatedUser,
     settings: &ClientSettings,
@@ -88,6 +79,7 @@ pub async fn apply_with(
             }
         }
     }
+    let closes_connections = closes_connections && !observed.wrong_passwords.is_empty();
     for change in plan(user, &observed) {
         if let Err(error) =
             execute(admin, &user.name, &settings.credential, &change, closes_connections).await

@@ -2,15 +2,15 @@
 
 use millrace_crds::UserStatus;
 
+use crate::deletion::Kept;
 use crate::problem::Problem;
-use crate::resource::ObjectKey;
 
-/// For a User that is deleted while its cluster is gone. `None` if it never had rights.
-pub(super) fn rights(status: &UserStatus, cluster: &ObjectKey) -> Option<Problem> {
+/// For a User that is deleted and stays on the brokers. `None` if it never had rights.
+pub(super) fn rights(status: &UserStatus, reason: Kept) -> Option<Problem> {
     let principal = status.principal.as_ref()?;
     let message = format!(
-        "BrokerCluster {cluster} is deleted or cannot be read, so the password and ACLs of {principal} stay on its brokers and \
-         volumes. When the cluster is back, apply this User and delete it again"
+        "the password and ACLs of {principal} stay on the brokers and their volumes, because {reason}. To remove them, apply this \
+         User and delete it again while its cluster runs"
     );
     Some(Problem::new("RightsRemain", message))
 }
@@ -31,10 +31,10 @@ mod tests {
 
     #[test]
     fn only_access_that_a_user_has_had_causes_a_warning() {
-        let (mut status, cluster) = (UserStatus::default(), ObjectKey::new("kafka", "main"));
-        assert!(rights(&status, &cluster).is_none());
+        let mut status = UserStatus::default();
+        assert!(rights(&status, Kept::ClusterDeleted).is_none());
         status.principal = Some("User:billing".to_owned());
-        assert!(rights(&status, &cluster).unwrap().message.contains("ACLs of User:billing stay"));
+        assert!(rights(&status, Kept::ClusterDeleted).unwrap().message.contains("ACLs of User:billing stay"));
         assert!(certificate(&status).is_none());
         status.certificate_expiry = Some("2030-01-31T12:00:00Z".to_owned());
         assert!(certificate(&status).unwrap().message.contains("until 2030-01-31T12:00:00Z"));

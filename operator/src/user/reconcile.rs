@@ -18,7 +18,7 @@ use millrace_metadata::acls::AclFilter;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::apply::{self, apply_with, observe};
+use super::apply::{self, observe};
 use super::leftovers;
 use super::plan::{UserChange, restrictions};
 use super::polling::PolledSecrets;
@@ -35,7 +35,8 @@ use crate::certificates::ClientAccess;
 use crate::conditions::{CLUSTER_NOT_READY, READY, find, has, is_true, rfc3339, update_conditions};
 use crate::context::Context;
 use crate::controller::{Controller, RESYNC_PERIOD, Reconciler};
-use crate::entity::{SUCCESSOR_WAIT, invalid_cluster, may_have_successor};
+use crate::deletion::Kept;
+use crate::entity::invalid_cluster;
 use crate::index::{Claim, ClusterEntry, KafkaEntity, ReconcileQueue};
 use crate::kafka::acls;
 use crate::problem::Problem;
@@ -176,7 +177,8 @@ impl UserReconciler<'_> {
         }
         let cluster = self.cluster_of_owner(&index.users, entity)?;
         if cluster.security.is_none() {
-            let message = format!("BrokerCluster {key} has no logins; set spec.security: {{}} there");
+            let message =
+                format!("BrokerCluster {key} has no logins; set spec.security: {{plaintext: false}} there");
             return Err(Problem::new("SecurityDisabled", message).into());
         }
         Ok(cluster)
@@ -336,8 +338,10 @@ impl UserReconciler<'_> {
         let refusal = self.with_scope(&entity.cluster, cluster, |scope| {
             scope.restrict(&mut user, &observed.acls, &defaults)
         });
-        let closes_connections = self.object.spec.close_connections_on_rotation == Some(true);
-        let outcome = apply_with(admin, &user, &settings, observed, closes_connections).await;
+        // A generated password changes only when somebody deletes its Secret, which is how a leak is answered.
+        let spec = &self.object.spec;
+        let closes_connections = spec.close_connections_on_rotation.unwrap_or(spec.password_from.is_none());
+        let outcome = apply::apply(admin, &user, &settings, observed, closes_connections).await;
         // Last, so that a pod that waits for the Secret can log in at once.
         let written = self.write_secret(secret, &settings.files(), false).await;
         for change in &outcome.applied {
@@ -439,6 +443,15 @@ impl UserReconciler<'_> {
         self.secrets().patch(&read.name_any(), &params, &patch).await.map(remember)
     }
 
+    /// Lets the Secret outlive the User, so that the returning User has the password that clients use.
+    async fn release_secret(&self) -> kube::Result<()> {
+        let name = chosen_secret_name(&self.key.name, &self.object.spec);
+        let own = json!({ "$patch": "delete", "uid": self.object.uid() });
+        let patch = Patch::Strategic(json!({ "metadata": { "ownerReferences": [own] } }));
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        ignore_not_found(self.secrets().patch_metadata(&name, &params, &patch).await).map(drop)
+    }
+
     /// Kubernetes would delete it only later, and a new User of this name would have to wait for that.
     async fn delete_secret(&self) -> kube::Result<()> {
         let name = chosen_secret_name(&self.key.name, &self.object.spec);
@@ -452,7 +465,7 @@ impl UserReconciler<'_> {
         Ok(())
     }
 
-    /// Removes the user from the brokers, unless another User has taken over its principal, or the cluster is gone.
+    /// Removes the user from the brokers, unless another User has taken over its principal, or it is [`Kept`].
     async fn remove_user(&self, entity: &KafkaEntity) -> Result<(), ReconcileError> {
         let (index, key) = (&self.context.index, &entity.cluster);
         let successor = index.owner(&index.users, entity).filter(|owner| *owner != self.key);
@@ -460,15 +473,14 @@ impl UserReconciler<'_> {
         if is_taken_over {
             return Ok(());
         }
-        if !self.cluster_remains(key).await? {
-            self.warn_of(leftovers::rights(&self.status, key)).await;
+        // A successor that takes longer than this waits is queued when this User goes, and creates its ACLs then.
+        if let Some(reason) = self.why_kept(key).await? {
+            if reason == Kept::DefinitionDeleted {
+                self.release_secret().await?;
+            }
+            self.warn_of(leftovers::rights(&self.status, reason)).await;
             self.warn_of(leftovers::certificate(&self.status)).await;
             return Ok(());
-        }
-        // A successor that takes longer is queued when this User goes, and creates its ACLs then.
-        let deleted = self.object.meta().deletion_timestamp.as_ref();
-        if successor.is_some() && deleted.is_some_and(|it| may_have_successor(it.0, Timestamp::now())) {
-            return Err(ReconcileError::Postponed(SUCCESSOR_WAIT));
         }
         let cluster =
             index.cluster(key).ok_or_else(|| Problem::new("ClusterUnreadable", invalid_cluster(key)))?;

@@ -350,9 +350,8 @@ fn the_notes_use_a_watched_namespace() {
         ("elsewhere", "operator.watchNamespaces={billing,stage}"),
         (
             "topics",
-            "cluster.enabled=true,topics.orders.partitions=4,topics.kept.deletionPolicy=Retain,topics.dlq\\.jobs.deletionPolicy=Delete",
+            "cluster.enabled=true,topics.orders.partitions=4,metrics.scrapeNamespaces={prometheus,stage}",
         ),
-        ("retained", "cluster.enabled=true,topics.kept.deletionPolicy=Retain"),
         ("secured", "cluster.enabled=true,cluster.security.enabled=true"),
         ("logins", "cluster.enabled=true,cluster.security.enabled=true,cluster.security.plaintext=false"),
         (
@@ -402,27 +401,5 @@ fn the_crds_of_the_chart_are_current() {
         let file = format!("crds/{}.yaml", crd.spec.names.plural);
         let committed = std::fs::read_to_string(Path::new(&chart()).join(&file)).unwrap();
         assert!(committed == millrace_crds::to_yaml(&crd).unwrap(), "{file} is out of date");
-    }
-}
-
-#[test]
-fn the_examples_retain_their_topics() {
-    let examples = std::fs::read_dir(chart().join("../examples")).unwrap().map(|entry| entry.unwrap().path());
-    let mut texts: Vec<_> = examples
-        .chain([chart().join("README.md")])
-        .map(|path| std::fs::read_to_string(path).unwrap())
-        .collect();
-    let Some(demo) =
-        template(&["--values", "../demo/values.yaml", "--set", "operator.watchNamespaces={shop}"])
-    else {
-        return;
-    };
-    texts.push(text(&demo));
-
-    let documents = texts.iter().flat_map(|text| text.split("\n---\n"));
-    let topics: Vec<_> = documents.filter(|document| document.contains("\nkind: Topic\n")).collect();
-    assert!(!topics.is_empty());
-    for topic in topics {
-        assert!(topic.contains("\n  deletionPolicy: Retain"), "{topic}");
     }
 }

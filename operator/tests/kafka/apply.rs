@@ -47,6 +47,29 @@ pub(crate) fn a_topic_is_created_and_changed(cluster: &Fixture) {
     );
 }
 
+pub(crate) fn a_change_that_deletes_records_waits_for_its_confirmation(cluster: &Fixture) {
+    cluster.write(&topic("precious", "partitions: 2, config: {retention.ms: -1}"));
+    assert_eq!(cluster.apply(&[]).code, 0);
+    cluster.produce("precious", 0, 3);
+    cluster.produce("precious", 1, 4);
+
+    for config in ["retention.ms: 0", "retention.bytes: 0", "cleanup.policy: compact"] {
+        let spec = format!("confirmDeletion: retention.ms=1, config: {{{config}, segment.ms: 9000000}}");
+        cluster.write(&topic("precious", &spec));
+        for refused in [cluster.dry_run(&[]), cluster.apply(&[])] {
+            let expected = format!("{} would delete up to 7 records of precious", config.replace(": ", "="));
+            assert!(refused.code != 0 && row(&refused, "precious").contains(&expected), "{}", refused.out);
+        }
+        assert_eq!(cluster.configs("precious"), ["retention.ms=-1", "segment.ms=9000000"]);
+    }
+
+    cluster.write(&topic("precious", "config: {retention.ms: 9000000000000, retention.bytes: 1000000}"));
+    assert_eq!(cluster.apply(&[]).code, 0, "no record is beyond these limits");
+    cluster.write(&topic("precious", "confirmDeletion: retention.ms=0, config: {retention.ms: 0}"));
+    assert_eq!(cluster.apply(&[]).code, 0);
+    assert!(cluster.configs("precious").contains(&"retention.ms=0".to_owned()));
+}
+
 /// Runs the command on a pseudo-terminal, which `script` (util-linux) creates, and types `answer`.
 fn apply_on_terminal(cluster: &Fixture, answer: &str) -> Option<Output> {
     let (program, manifests) = (env!("CARGO_BIN_EXE_millrace-operator"), cluster.manifests.display());

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_client::{Admin, Client, ClientConfig};
 use millrace_crds::{TopicOrigin, TopicStatus};
 use millrace_operator::apply::{Applier, ResourceSet};
-use millrace_operator::kafka::monitor::{ClusterMonitor, TopicStats};
+use millrace_operator::kafka::monitor::ClusterMonitor;
 use millrace_operator::topic::ValidatedTopic;
 use millrace_operator::topic::apply::{ApplyOutcome, Creation, apply};
 use millrace_operator::topic::plan::TopicChange;
@@ -60,7 +60,7 @@ fn orders() -> ValidatedTopic {
 }
 
 fn after(before: &TopicStatus, outcome: &ApplyOutcome) -> TopicStatus {
-    let input = StatusInput { name: "orders", generation: Some(1), stats: TopicStats::default(), outcome };
+    let input = StatusInput { generation: Some(1), ..StatusInput::new("orders", outcome) };
     status(before, &input, Timestamp::now())
 }
 

@@ -25,6 +25,7 @@ use millrace_tests::{Kafka, Millrace, local_address, paths};
 const SCENARIOS: &[fn(&Fixture)] = &[
     apply::a_topic_is_created_and_changed,
     apply::changes_need_confirmation,
+    apply::a_change_that_deletes_records_waits_for_its_confirmation,
     apply::local_does_not_ask,
     apply::names_stay_text,
     apply::the_limit_of_partitions_is_named,

@@ -142,7 +142,7 @@ pub(crate) fn a_group_of_another_type_is_left_alone(cluster: &Fixture) {
         let spec = format!("{{clusterRef: {{name: main}}, type: {type_}}}");
         ["of-consumers", "of-shares", "unused"].map(|id| {
             let resource = ConsumerGroup::new(id, serde_yaml::from_str(&spec).unwrap());
-            cluster.wait(resource.is_foreign(&cluster.admin)).unwrap()
+            cluster.wait(resource.is_foreign(&Default::default(), &cluster.admin)).unwrap()
         })
     };
     assert_eq!(survives_deletion("Share"), [true, false, false]);

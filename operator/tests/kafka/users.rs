@@ -13,7 +13,7 @@ use millrace_operator::certificates::ClientAccess;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::metrics::now_seconds;
 use millrace_operator::resource::ObjectKey;
-use millrace_operator::user::apply::{ApplyOutcome, apply_with, observe, remove};
+use millrace_operator::user::apply::{ApplyOutcome, apply, observe, remove};
 use millrace_operator::user::plan::{UserChange, UserObservation};
 use millrace_operator::user::secret::{ClientSettings, Files};
 use millrace_operator::user::validate::validate;
@@ -90,13 +90,7 @@ impl Secured {
         let settings = ClientSettings::new(&user, &self.access, secret, now_seconds() as u64).unwrap();
         *secret = settings.files();
         let closes_connections = spec.close_connections_on_rotation == Some(true);
-        self.runtime.block_on(apply_with(
-            &self.admin,
-            &user,
-            &settings,
-            self.observe(name),
-            closes_connections,
-        ))
+        self.runtime.block_on(apply(&self.admin, &user, &settings, self.observe(name), closes_connections))
     }
 
     fn reconcile(&self, name: &str, spec: &str, secret: &mut Files) -> Vec<UserChange> {

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.paths import MILLRACE
-from support.kafka import resource
+from support.kafka import broker_cluster, resource
 
 CHECK = MILLRACE.with_name("millrace-operator")
 NODE_PORT = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": "h", "insecure": True}
@@ -29,10 +29,13 @@ def group(**spec):
     return resource("ConsumerGroup", "one", spec)
 
 
-def cluster(**spec):
-    return json.dumps(
-        {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": spec.pop("called", "one")}, "spec": spec}
-    )
+def cluster(called="one", **spec):
+    return broker_cluster(spec, called)
+
+
+def unstated(**spec):
+    """A cluster with nothing but these fields."""
+    return json.dumps(json.loads(cluster()) | {"spec": spec})
 
 
 def offset_reset(**to):
@@ -61,6 +64,7 @@ VALID = [
     cluster(migration={"strimzi": "old"}, **TAKEOVER),
 ]  # fmt: skip
 INVALID = [
+    unstated(), unstated(temporary=False), unstated(temporary=True, storage=DISK), unstated(storage=DISK, security={}),
     cluster(objectStorage={"url": "s3://key:secret@b/p"}), cluster(objectStorage={**STORE, "backup": False}),
     cluster(objectStorage={**STORE, "caSecret": "ca"}), cluster(objectStorage={**STORE, "restore": {}}),
     cluster(http={"login": "Password"}), cluster(http={"login": "None"}, security={"plaintext": False}), cluster(http={"port": 9191}),
@@ -110,6 +114,10 @@ CHANGES = [
     (cluster(migration={"strimzi": "old"}, **TAKEOVER), [cluster(**TAKEOVER), cluster(migration={"strimzi": "other"}, **TAKEOVER)]),
     (cluster(**TAKEOVER), [cluster(migration={"strimzi": "old"}, **TAKEOVER)]),
     (cluster(http={}), [cluster(http={}, security={})]),
+    (cluster(storage=DISK), [unstated(storage=DISK, security={})]),
+    (cluster(storage=DISK, security={"plaintext": False, "anonymous": "None"}), [
+        unstated(storage=DISK, security={"anonymous": "None"}), unstated(storage=DISK, security={"plaintext": False}),
+    ]),
     (cluster(), [cluster(storage={"size": "1Gi"})]),
     (cluster(security={}, listeners=[{**NODE_PORT, "insecure": None}]), [cluster(listeners=[{**NODE_PORT, "insecure": None}])]),
 ]  # fmt: skip

@@ -13,7 +13,7 @@ from harness.paths import MILLRACE, REPOSITORY
 from harness.waiting import until
 from support.cluster import LocalNode
 from support.continuous import ContinuousClient, violations
-from support.kafka import KafkaNamespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, topic
 from support.operator import crash
 
 NAMESPACE = "availability"
@@ -24,7 +24,7 @@ NODE_IP, NODE_PORT = "10.243.0.1", 30092
 def manifest(replicas, **config):
     outside = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": NODE_IP, "nodePort": NODE_PORT, "insecure": True}
     spec = {"replicas": replicas, "storage": {"size": "1Gi", "retainOnDelete": False}, "listeners": [outside], "config": config}
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 @pytest.fixture
@@ -125,18 +125,19 @@ def test_clients_work_while_pods_nodes_volumes_and_brokers_come_and_go(kafka, wo
         assert {pod["spec"]["nodeName"] for pod in pods(kafka)} == {"node", *workers}, "the brokers are not on different nodes"
         assert set(re.findall(r"rack: ([\w-]+)", kafka.tool("kafka-broker-api-versions"))) == {"zone-a", "zone-b", "zone-c"}
         assert "ReplicationFactor: 3" in kafka.tool("kafka-topics --describe --topic __consumer_offsets")
-        condition = kafka.wait_condition("brokercluster main", "Replicated", "False", "SingleReplica")
-        assert "orders" in condition["message"], condition
+        with operation("a topic gets three replicas instead of one"):
+            kafka.wait_for("topic orders", "has three replicas", lambda found: found["status"]["replicationFactor"] == 3, 120)
+            kafka.wait_ready("topic/orders")
 
         kafka.apply(topic("orders", partitions=6, replicationFactor=5))
         condition = kafka.wait_condition("topic orders", "Ready", "False", "TooFewBrokers")
         assert "has only 3 brokers" in condition["message"], condition
-        with operation("a topic gets three replicas instead of one"):
-            kafka.apply(topic("orders", partitions=6, replicationFactor=3))
-            kafka.wait_ready("topic/orders")
+        kafka.apply(topic("orders", partitions=6))
 
-        kafka.apply(topic("single", partitions=3, replicationFactor=1))
+        kafka.apply(topic("single", partitions=3, replicationFactor=1, deletionPolicy="Delete"))
         kafka.wait_ready("topic/single")
+        condition = kafka.wait_condition("brokercluster main", "Replicated", "False", "SingleReplica")
+        assert "single" in condition["message"], condition
         with operation("a setting that restarts all brokers"):
             before = uids(kafka)
             kafka.apply(manifest(3, **{"num.partitions": 2}))

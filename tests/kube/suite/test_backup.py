@@ -8,7 +8,7 @@ import pytest
 
 from harness.paths import MILLRACE, REPOSITORY
 from harness.waiting import until
-from support.kafka import KafkaNamespace, group, topic, user
+from support.kafka import KafkaNamespace, broker_cluster, group, topic, user
 from support.seaweedfs import ENDPOINT, KEYS, POD_TEMPLATE, seaweedfs
 
 DEADLINE_S = 300
@@ -92,7 +92,7 @@ def check_that_a_tiered_topic_keeps_its_store(shop):
 @pytest.mark.ci
 def test_a_broker_without_a_volume_comes_back_from_its_backup(shop: KafkaNamespace) -> None:
     spec = {"objectStorage": object_storage(), "podTemplate": POD_TEMPLATE}
-    cluster = json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    cluster = broker_cluster(spec)
     shop.apply(keys() + cluster + topic("orders", partitions=2))
     shop.wait_ready("brokercluster/main", "topic/orders", deadline_s=DEADLINE_S)
     millrace(shop, "produce orders", "".join(f"{number:01000}\n" for number in range(4000)))
@@ -109,7 +109,7 @@ def test_a_broker_without_a_volume_comes_back_from_its_backup(shop: KafkaNamespa
 @pytest.mark.long
 def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, audit):
     cluster = example("backup.yaml").replace("https://s3.example.com", ENDPOINT)
-    cluster = cluster.replace("  security: {}\n", f"  security: {{}}\n  podTemplate: {json.dumps(POD_TEMPLATE)}\n")
+    cluster = cluster.replace("plaintext: false\n", f"plaintext: true\n  podTemplate: {json.dumps(POD_TEMPLATE)}\n")
     manifests = "\n---\n".join([
         cluster.replace("intervalSeconds: 60", f"intervalSeconds: {INTERVAL_S}"),
         keys(),
@@ -130,7 +130,7 @@ def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, 
     millrace(shop, "produce orders", "".join(lines[:3000]))
     millrace(shop, "consume orders --group billing --count 3000")
     millrace(shop, "produce orders", "".join(lines[3000:]))
-    shop.apply(topic("invoices", partitions=2, config={"retention.ms": -1}))
+    shop.apply(topic("invoices", partitions=2, config={"retention.ms": -1}, deletionPolicy="Delete"))
     shop.wait_ready("topic/invoices", deadline_s=DEADLINE_S)
     millrace(shop, "produce invoices", "".join(lines[:100]))
     orders, invoices, committed = records(shop, "orders"), records(shop, "invoices"), offsets(shop, "billing")
@@ -179,7 +179,7 @@ def test_a_cluster_that_cannot_read_the_store_does_not_start_empty(shop):
     store = {"url": "s3://backups/other", "endpoint": ENDPOINT, "credentialsSecret": "backup-keys", "restore": {"from": "latest"}}
     spec = {"objectStorage": store, "podTemplate": POD_TEMPLATE}
     shop.apply(keys(AWS_SECRET_ACCESS_KEY="wrong-key"))
-    shop.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
+    shop.apply(broker_cluster(spec))
     shop.apply(topic("orders"))
 
     def names_the_cause(cluster):

@@ -410,10 +410,11 @@ def test_a_recreated_cluster_finds_its_data(operator, shell, namespace):
     kafka.wait_for("pvc data-main-broker-0", "exists", lambda claim: claim is not None)
     kafka.kubectl("delete brokercluster main --cascade=foreground --timeout=60s", deadline_s=90)
     kafka.wait_for("pvc data-main-broker-0", "is deleted with the cluster", lambda claim: claim is None)
+    until("the deletion has an Event", lambda: "data-main-broker-0" in dict(kafka.events("main")).get("ClaimDeleted", ""))
     kept = manifest(storage={"size": "1Gi"})
     kafka.apply(kept)
     kafka.apply(topic("orders", partitions=2))
-    kafka.apply(topic("going", partitions=1))
+    kafka.apply(topic("going", partitions=1, deletionPolicy="Delete"))
     kafka.apply(group("readers", topics=["orders"]))
     kafka.wait_ready("brokercluster/main", "topic/orders", "topic/going", "consumergroup/readers")
     kafka.produce("orders", "still here")
@@ -432,7 +433,7 @@ def test_topics_and_groups_can_be_deleted_while_their_cluster_terminates(operato
     """A foreign finalizer delays the cluster's deletion."""
     kafka = KafkaNamespace(shell, namespace.name)
     kafka.apply(manifest())
-    kafka.apply(topic("orders", partitions=1))
+    kafka.apply(topic("orders", partitions=1, deletionPolicy="Delete"))
     kafka.apply(group("readers", deletionPolicy="Delete"))
     kafka.wait_ready("brokercluster/main", "topic/orders", "consumergroup/readers")
     set_finalizers = lambda finalizers: kafka.kubectl(
@@ -452,7 +453,7 @@ def test_a_namespace_with_all_its_resources_can_be_deleted(operator, shell, name
     kafka = KafkaNamespace(shell, namespace.name)
     kafka.apply(manifest(podTemplate={"terminationGracePeriodSeconds": 5}))
     for number in range(10):
-        kafka.apply(topic(f"t{number}", partitions=1))
+        kafka.apply(topic(f"t{number}", partitions=1, deletionPolicy="Delete"))
     kafka.apply(group("g", deletionPolicy="Delete"))
     kafka.wait_ready("brokercluster/main", *(f"topic/t{number}" for number in range(10)), "consumergroup/g")
     shell.run(f"kubectl delete namespace {namespace.name} --timeout=45s", deadline_s=60)
@@ -463,7 +464,7 @@ def test_a_namespace_can_be_deleted_while_its_brokers_are_unavailable(kafka, she
     kafka.kubectl(f"patch brokercluster main --type merge -p '{{\"spec\":{{\"allowedNamespaces\":[\"{namespace.name}\"]}}}}'")
     guest = KafkaNamespace(shell, namespace.name)
     elsewhere = lambda manifest: manifest.replace('{"name": "main"}', '{"name": "main", "namespace": "brokers"}')
-    guest.apply(elsewhere(topic("guest", partitions=1)))
+    guest.apply(elsewhere(topic("guest", partitions=1, deletionPolicy="Delete")))
     guest.apply(elsewhere(group("guest", deletionPolicy="Delete")))
     guest.wait_ready("topic/guest", "consumergroup/guest")
     kafka.kubectl("annotate brokercluster main millrace.dev/pause=true")
@@ -501,7 +502,7 @@ def test_topics_survive_repeated_operator_crashes(operator, kafka, shell):
     kept = kafka.tool(f"kafka-console-consumer --topic {existing[-1]} --from-beginning --max-messages 1")
     assert kept.split() == ["kept"]
     # Crashes during growth and deletion.
-    kafka.apply("\n".join(topic(name, partitions=3) for name in names))
+    kafka.apply("\n".join(topic(name, partitions=3, deletionPolicy=None if name in existing else "Delete") for name in names))
     crash(operator)
     grown = lambda: [one["status"]["partitions"] for one in kafka.all("topics") if one["metadata"]["name"] in names]
     until(lambda: f"all have 3 partitions: {grown()}", lambda: grown() == [3] * len(names), 90, 1)
@@ -509,7 +510,7 @@ def test_topics_survive_repeated_operator_crashes(operator, kafka, shell):
     crash(operator)
     left = lambda: [one["metadata"]["name"] for one in kafka.all("topics") if one["metadata"]["name"] in names]
     until(lambda: f"all are deleted except for {left()}", lambda: not left(), 90, 1)
-    assert kafka.topics() & set(names) == adopted, "only adopted topics are kept"
+    assert kafka.topics() & set(names) == set(existing), "only the topics with Delete are gone"
 
 
 def test_a_rolling_restart_survives_operator_crashes(operator, kafka):

@@ -161,17 +161,15 @@ def test_monitoring_is_switched_on_as_in_the_readme_and_off_again(shell, request
         shell.run("kubectl delete namespace millrace --timeout=60s", deadline_s=90)
 
 
-def test_rollback_does_what_the_notes_warn_of(shell, release):
-    chart = f"millrace charts/millrace --namespace {release.name} {IMAGE_VALUES} --set cluster.enabled=true"
+def test_a_rollback_deletes_only_the_topics_that_ask_for_it(shell, release):
+    chart = f"millrace charts/millrace --namespace {release.name} {IMAGE_VALUES} --set cluster.enabled=true,cluster.spec.temporary=true"
     millrace = f"kubectl -n {release.name} exec -i main-broker-0 -- millrace"
-    notes = shell.run(f"helm install {chart} --set topics.orders.partitions=2")
-    assert "--set 'topics.orders.deletionPolicy=Retain'" in notes, notes
+    shell.run(f"helm install {chart} --set topics.orders.partitions=2")
     shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3")
     refused = shell.try_run(f"helm rollback millrace 1 --namespace {release.name}")
     assert refused.code != 0 and "partitions can be added, not removed" in refused.err, str(refused)
 
-    notes = shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.partitions=1,topics.kept.deletionPolicy=Retain")
-    assert "do not have deletionPolicy: Retain: lost, orders." in notes, notes
+    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.deletionPolicy=Delete,topics.kept.partitions=1")
     release.wait_ready("brokercluster/main", "topic/orders", "topic/lost", "topic/kept")
     shell.run(f"{millrace} produce kept", stdin="hello\n")
     shell.run(f"helm rollback millrace 2 --namespace {release.name}")
@@ -181,7 +179,7 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
     assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
 
     # The next upgrade takes the topic back.
-    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.kept.deletionPolicy=Retain")
+    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.kept.partitions=1")
     release.wait_ready("topic/kept")
     assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
 
@@ -189,7 +187,7 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
 def test_a_second_installation_keeps_the_cluster(shell, release):
     [install] = [line for line in readme_commands("kubernetes").splitlines() if line.startswith("helm ")]
     install = install.replace("--namespace millrace", f"--namespace {release.name}")
-    shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop", deadline_s=180)
+    shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop,cluster.spec.temporary=true", deadline_s=180)
     uid = release.get("brokercluster shop")["metadata"]["uid"]
     shell.run(install)
     for values in ["", "--set cluster.enabled=true"]:
@@ -217,16 +215,16 @@ def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
 
 def test_uninstall_does_not_need_a_running_operator(shell, release):
     """Finalizers are removed, also from topics, groups and users outside the release."""
-    ours = "--set topics.ours.partitions=1 --set groups.ours.deletionPolicy=Delete"
+    ours = "--set topics.ours.deletionPolicy=Delete --set groups.ours.deletionPolicy=Delete"
     ours += " --set users.ours.login=Password,cluster.security.enabled=true,cluster.security.plaintext=false"
-    values = f"{IMAGE_VALUES} --set cluster.enabled=true {ours} --set uninstall.timeoutSeconds=2"
+    values = f"{IMAGE_VALUES} --set cluster.enabled=true,cluster.spec.temporary=true {ours} --set uninstall.timeoutSeconds=2"
     shell.run(f"helm install millrace charts/millrace --namespace {release.name} {values}")
     release.wait_ready("brokercluster/main", "topic/ours", "consumergroup/ours", "user/ours")
     assert "Phase:          Succeeded" in shell.run(f"helm test millrace --namespace {release.name} --timeout 60s")
     release.kubectl("wait --for=delete user/millrace-helm-test --timeout=30s")
     release.apply(user("theirs"))
     release.apply(schema("theirs", "string", deletionPolicy="Delete"))
-    release.apply(topic("theirs", partitions=1))
+    release.apply(topic("theirs", partitions=1, deletionPolicy="Delete"))
     release.apply(group("readers", topics=["theirs"], deletionPolicy="Delete"))
     release.wait_ready("topic/theirs", "consumergroup/readers", "user/theirs", "schema/theirs")
     release.kubectl("scale deployment millrace-operator --replicas=0")
@@ -242,10 +240,10 @@ def test_uninstall_does_not_need_a_running_operator(shell, release):
 
 def test_uninstall_ignores_a_missing_watched_namespace(shell, release):
     shell.run("kubectl create namespace chart-gone")
-    values = f"{IMAGE_VALUES} --set cluster.enabled=true --set 'operator.watchNamespaces={{chart-gone,{release.name}}}'"
+    values = f"{IMAGE_VALUES} --set cluster.enabled=true,cluster.spec.temporary=true --set 'operator.watchNamespaces={{chart-gone,{release.name}}}'"
     shell.run(f"helm install millrace charts/millrace --namespace {release.name} {values}")
     release.wait_ready("brokercluster/main")
-    release.apply(topic("theirs", partitions=1))
+    release.apply(topic("theirs", partitions=1, deletionPolicy="Delete"))
     release.wait_ready("topic/theirs")
     assert release.get("topic theirs")["metadata"]["finalizers"]
     shell.run("kubectl delete namespace chart-gone --timeout=30s")

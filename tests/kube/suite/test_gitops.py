@@ -8,7 +8,7 @@ import pytest
 from conftest import IMAGE_VALUES
 from harness.paths import MILLRACE
 from harness.waiting import until
-from support.kafka import KafkaNamespace, topic, user
+from support.kafka import KafkaNamespace, broker_cluster, topic, user
 from support.operator import crash
 from test_readme import readme_commands
 from test_security import Clients, write_secret
@@ -23,7 +23,7 @@ def kafka(operator, shell, namespace, local_node):
 
 
 def cluster(**spec):
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": SMALL | spec})
+    return broker_cluster(SMALL | spec)
 
 
 def settle(kafka):
@@ -104,7 +104,7 @@ def test_a_namespace_keeps_the_topic_that_it_has_retained(kafka, operator, shell
 def test_clients_keep_their_settings_when_a_release_is_installed_again(shell, namespace, local_node, tmp_path):
     kafka = KafkaNamespace(shell, namespace.name)
     users = {"password": {"acls": EVERYTHING}, "certificate": {"acls": EVERYTHING, "login": "Certificate"}}
-    values = {"cluster": {"enabled": True, "spec": {**SMALL, "security": {}}}, "users": users}
+    values = {"cluster": {"enabled": True, "spec": {**SMALL, "security": {"plaintext": True}}}, "users": users}
     settings = None
     for _ in range(2):
         shell.run(f"helm install millrace charts/millrace --namespace {kafka.name} {IMAGE_VALUES} --values -", json.dumps(values))

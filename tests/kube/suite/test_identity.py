@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from harness.waiting import until
-from support.kafka import KafkaNamespace
+from support.kafka import KafkaNamespace, broker_cluster
 from support.shell import Namespace, Shell
 from test_pools import CLUSTER, CONTROLLERS, change, millrace
 from test_recovery import runbook_commands
@@ -23,7 +23,7 @@ DEADLINE_S = 240
 
 def manifest(*pools: dict[str, object], replicas: int = 0) -> str:
     spec = {"replicas": replicas, "pools": pools or None, "storage": {"size": "1Gi"}, "podTemplate": {"terminationGracePeriodSeconds": 9}}
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 @pytest.fixture
@@ -90,7 +90,7 @@ def test_controllers_without_volumes_stop_and_both_remedies_work(kafka: KafkaNam
 
 def test_a_secured_broker_whose_volume_has_lost_its_files_does_not_start_empty(kafka: KafkaNamespace) -> None:
     secured = json.loads(manifest(replicas=1))
-    secured["spec"]["security"] = {}
+    secured["spec"]["security"] = {"plaintext": True}
     kafka.apply(json.dumps(secured))
     kafka.wait_for("configmap main-broker", "has the id", lambda found: "existing.cluster.id" in str(found), DEADLINE_S)
     kafka.kubectl("exec main-broker-0 -- mv /var/lib/millrace/data /var/lib/millrace/lost")

@@ -10,7 +10,7 @@ import pytest
 from harness.paths import MILLRACE
 from harness.waiting import until
 from support.cluster import NODE_RUN, call
-from support.kafka import KafkaNamespace, kafka_namespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, kafka_namespace, topic
 from support.operator import crash
 
 pytestmark = pytest.mark.long
@@ -24,7 +24,7 @@ DISK_MIB = 24
 
 
 def manifest(**spec):
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 def three(**config):

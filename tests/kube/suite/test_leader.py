@@ -84,7 +84,7 @@ def test_the_lease_is_released_on_shutdown_and_expires_after_a_crash(kafka, pair
 
 
 def test_watches_recover_without_a_restart(kafka, pair, shell, local_node):
-    kafka.apply(topic("going", partitions=1))
+    kafka.apply(topic("going", partitions=1, deletionPolicy="Delete"))
     kafka.wait_ready("topic/going")
     first = leader(pair)
     before = restarts(pair, first)

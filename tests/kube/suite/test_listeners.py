@@ -8,7 +8,7 @@ import pytest
 
 from harness.paths import MILLRACE
 from harness.waiting import until
-from support.kafka import KafkaNamespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, topic
 
 pytestmark = pytest.mark.long
 
@@ -88,7 +88,7 @@ def kafka(operator, shell, namespace, nodes):
         # With fewer partitions, less has to move when the cluster grows and shrinks.
         "config": {"offsets.topic.num.partitions": 3},
     }  # fmt: skip
-    kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
+    kafka.apply(broker_cluster(spec))
     wait_settled(kafka)
     kafka.apply(topic("orders", partitions=8))
     kafka.wait_ready("topic/orders", deadline_s=90)
@@ -137,7 +137,7 @@ def test_node_ports_can_shift_to_those_of_other_services(operator, shell, namesp
     kafka = KafkaNamespace(shell, namespace.name)
     from_port = lambda port: [{**nodes, "nodePort": port + 1, "bootstrap": {"nodePort": port}}]
     spec = {"replicas": 1, "listeners": from_port(SHIFTED_NODE_PORT + 1), "podTemplate": {"terminationGracePeriodSeconds": 5}}
-    kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
+    kafka.apply(broker_cluster(spec))
     wait_settled(kafka)
     change(kafka, listeners=from_port(SHIFTED_NODE_PORT))
     assert status(kafka, "nodes")["bootstrap"] == f"{nodes['advertisedHost']}:{SHIFTED_NODE_PORT + 1}"

@@ -10,7 +10,7 @@ from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, topic
 from support.shell import Namespace, Shell
 from test_examples import example, stop_pods
 
-CLUSTERS = CLUSTER.replace("name: main", "name: old") + "---" + CLUSTER + "  security: {}\n"
+CLUSTERS = CLUSTER.replace("name: main", "name: old") + "---" + CLUSTER + "  security: {plaintext: true}\n"
 CONSUMERS = """
 apiVersion: apps/v1
 kind: Deployment

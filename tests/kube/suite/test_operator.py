@@ -93,7 +93,7 @@ def count_requests(kafka, api=".*?"):
 
 
 def manifests(first, count):
-    return "\n".join(topic(f"t-{number:04}", partitions=1) for number in range(first, first + count))
+    return "\n".join(topic(f"t-{number:04}", partitions=1, deletionPolicy="Delete") for number in range(first, first + count))
 
 
 def ready(kafka):
@@ -226,7 +226,7 @@ def remove_field(namespace, resource, field):
 
 def test_an_invalid_topic_does_not_affect_others(kafka, shell, operator, audit):
     """For example a resource of a newer version after a downgrade."""
-    kafka.apply(topic("broken", partitions=1))
+    kafka.apply(topic("broken", partitions=1, deletionPolicy="Delete"))
     kafka.wait_ready("topic/broken")
     assert kafka.get("topic broken")["metadata"]["finalizers"]
     try:
@@ -261,7 +261,7 @@ def test_an_invalid_topic_does_not_affect_others(kafka, shell, operator, audit):
 def test_an_invalid_cluster_or_group_does_not_affect_others(kafka, shell, operator):
     """Its brokers keep running, and nothing is deleted from them."""
     with kafka_namespace(shell, "broken") as broken:
-        broken.apply(topic("before", partitions=1))
+        broken.apply(topic("before", partitions=1, deletionPolicy="Delete"))
         broken.apply(group("readers"))
         broken.wait_ready("topic/before", "consumergroup/readers")
         broker = broken.get("pod main-broker-0")["metadata"]["uid"]
@@ -300,7 +300,7 @@ def test_an_unresponsive_broker_does_not_delay_others(kafka, operator, shell, lo
     mark = uuid.uuid4().hex
     manifest = json.dumps({
         "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"},
-        "spec": {"podTemplate": {"env": [{"name": "MARK", "value": mark}], "terminationGracePeriodSeconds": 6}},
+        "spec": {"temporary": True, "podTemplate": {"env": [{"name": "MARK", "value": mark}], "terminationGracePeriodSeconds": 6}},
     })  # fmt: skip
     with kafka_namespace(shell, "hanging", manifest) as hanging:
         os.kill(process_of("MARK", mark), signal.SIGSTOP)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.waiting import until
-from support.kafka import KafkaNamespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, topic
 from support.operator import process_of
 from test_admission import LOAD_BALANCER, NODE_PORT, check
 
@@ -46,10 +46,7 @@ def kafka(operator, shell, namespace):
 
 def manifest(**spec):
     """A cluster's manifest."""
-    return json.dumps({
-        "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"},
-        "spec": {"config": CONFIG, **spec},
-    })  # fmt: skip
+    return broker_cluster({"config": CONFIG, **spec})
 
 
 def pod(kafka):

@@ -1,12 +1,10 @@
 """BrokerCluster: node pools are added, drained and removed while clients work."""
 
-import json
-
 import pytest
 
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
-from support.kafka import kafka_namespace, topic
+from support.kafka import broker_cluster, kafka_namespace, topic
 from support.operator import crash
 
 CLUSTER = "brokercluster main"
@@ -17,7 +15,7 @@ LARGE = {"name": "large", "firstId": 200, "replicas": 3, "disks": 2, "storage": 
 def manifest(replicas, *pools, **spec):
     spec |= {"replicas": replicas, "pools": pools or None, "storage": {"size": "1Gi", "retainOnDelete": False}}
     spec["podTemplate"] = {"terminationGracePeriodSeconds": 15}
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 def millrace(kafka, line):

@@ -17,7 +17,7 @@ ACCEPTS = {"errors.deadletterqueue.group.enable": True}
 CLUSTER = json.dumps({
     "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"},
     "spec": {
-        "security": {}, "allowedNamespaces": ["queues-shop"], "podTemplate": {"terminationGracePeriodSeconds": 5},
+        "temporary": True, "security": {"plaintext": True}, "allowedNamespaces": ["queues-shop"], "podTemplate": {"terminationGracePeriodSeconds": 5},
         "config": {"offsets.topic.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 3},
     },
 })  # fmt: skip

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from harness.waiting import until
-from support.kafka import kafka_namespace
+from support.kafka import broker_cluster, kafka_namespace
 from support.operator import crash
 
 pytestmark = pytest.mark.long
@@ -16,7 +16,7 @@ LARGE_BYTES = 8_000_000
 def manifest(replicas, **rebalance):
     spec = {"replicas": replicas, "storage": {"size": "1Gi", "retainOnDelete": False}, "rebalance": rebalance}
     spec["podTemplate"] = {"terminationGracePeriodSeconds": 5}
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 def test_brokers_are_balanced_after_they_were_added_and_on_request(operator, shell):

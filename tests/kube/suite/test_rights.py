@@ -130,7 +130,7 @@ def test_view_and_edit_roles_include_the_resources(kafka):
 
 def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
     # Manages Secrets and a User.
-    secured = {"security": {}, "podTemplate": {"terminationGracePeriodSeconds": 5}}
+    secured = {"temporary": True, "security": {"plaintext": True}, "podTemplate": {"terminationGracePeriodSeconds": 5}}
     kafka.apply(json.dumps({**json.loads(CLUSTER), "metadata": {"name": "secured"}, "spec": secured}))
     kafka.apply(user("app", clusterRef={"name": "secured"}))
     kafka.apply(schema("permissions-value", "string", deletionPolicy="Delete"))

@@ -19,7 +19,7 @@ from support.applications import (
     produce,
 )
 from support.kafka import (
-    CLUSTER,
+    THREE_BROKERS,
     KafkaNamespace,
     group,
     kafka_namespace,
@@ -50,7 +50,7 @@ for record in consumer:
 
 @pytest.fixture(scope="module")
 def kafka(operator: Namespace, shell: Shell, local_node: object) -> Iterator[KafkaNamespace]:
-    cluster = CLUSTER.replace("config: {", "config: {log.retention.check.interval.ms: 1000, ") + "  replicas: 3\n  storage: {size: 1Gi}\n"
+    cluster = THREE_BROKERS.replace("config: {", "config: {log.retention.check.interval.ms: 1000, ")
     with kafka_namespace(shell, "scaling", cluster) as kafka:
         yield kafka
 

@@ -1,12 +1,10 @@
 """Schemas of two namespaces in a cluster that needs a login."""
 
-import json
-
 import pytest
 
 from harness.paths import MILLRACE
 from harness.waiting import until
-from support.kafka import KafkaNamespace, kafka_namespace, schema, topic, user
+from support.kafka import KafkaNamespace, broker_cluster, kafka_namespace, schema, topic, user
 from test_users import secret
 
 SPEC = {
@@ -14,7 +12,7 @@ SPEC = {
     "allowedNamespaces": ["schemas-shop"],
     "podTemplate": {"terminationGracePeriodSeconds": 5},
 }
-CLUSTER = json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": SPEC})
+CLUSTER = broker_cluster(SPEC)
 MAIN = {"name": "main", "namespace": "schemas"}
 MONEY = {"type": "record", "name": "Money", "fields": [{"name": "cents", "type": "long"}]}
 

@@ -51,7 +51,7 @@ def test_other_namespaces_are_not_changed(shell, release, audit):
         elsewhere.apply(resource("Topic", "orders", {"partitions": 2}, finalizers=[FINALIZER]))
         for kafka in (first, second):
             kafka.apply(CLUSTER)
-            kafka.apply(topic("orders", partitions=2))
+            kafka.apply(topic("orders", partitions=2, deletionPolicy="Delete"))
             kafka.apply(group("readers", topics=["orders"], deletionPolicy="Delete"))
         for kafka in (first, second):
             kafka.wait_ready("brokercluster/main", "topic/orders", "consumergroup/readers")
@@ -98,7 +98,7 @@ def test_finalizers_in_a_removed_namespace_can_be_cleaned_up(shell, release):
         install(release, "'operator.watchNamespaces={kept,removed}'")
         for kafka in (kept, removed):
             kafka.apply(CLUSTER)
-            kafka.apply(topic("orders", partitions=1))
+            kafka.apply(topic("orders", partitions=1, deletionPolicy="Delete"))
         removed.apply(group("readers", topics=["orders"], deletionPolicy="Delete"))
         kept.wait_ready("brokercluster/main", "topic/orders")
         removed.wait_ready("brokercluster/main", "topic/orders", "consumergroup/readers")
@@ -149,7 +149,7 @@ def test_the_operator_updates_the_definitions_if_permitted(shell, release):
         shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
         install_old_definition(shell)
         # An operator for its own namespace has no permissions elsewhere, nor does its uninstall hook.
-        install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
+        install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true,cluster.spec.temporary=true", "topics.orders.partitions=1")
         release.wait_ready("brokercluster/main", "topic/orders")
         assert "unmanagedConfig" not in spec_fields(shell)
         assert "millrace-" not in shell.run("kubectl get clusterroles,clusterrolebindings -o name")
@@ -162,7 +162,7 @@ def test_the_operator_updates_the_definitions_if_permitted(shell, release):
 
 def test_a_release_works_without_the_definition_of_user(shell, release):
     """As after an upgrade from a version without it, if the operator may not apply definitions."""
-    install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
+    install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true,cluster.spec.temporary=true", "topics.orders.partitions=1")
     upgrade = f"helm upgrade millrace charts/millrace --namespace {release.name} --reuse-values --wait --timeout 60s"
     without_users = "kubectl delete --timeout=60s -f crds/users.yaml"
     try:

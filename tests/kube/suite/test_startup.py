@@ -71,8 +71,7 @@ def test_a_second_topic_changes_nothing_while_a_new_operator_has_not_listed_the_
 def test_partitions_stay_held_while_a_new_operator_has_not_listed_the_groups(shell, release):
     with kafka_namespaces(shell, "growing") as (kafka,):
         install(release, "'operator.watchNamespaces={growing}'")
-        # Without a finalizer, the Topic does not need the operator's permissions, which end with the namespace.
-        spec = {"keepKeyOrder": {"producerRefreshSeconds": 2}, "deletionPolicy": "Retain"}
+        spec = {"keepKeyOrder": {"producerRefreshSeconds": 2}}
         kafka.apply(CLUSTER)
         kafka.apply(topic("accounts", partitions=1, **spec))
         kafka.apply(topic("payments", partitions=1, **spec))
@@ -123,7 +122,7 @@ def test_the_users_of_a_deleted_namespace_wait_a_minute_for_their_cluster(shell,
 
     with kafka_namespaces(shell, "host") as (host,):
         install(release)
-        host.apply(CLUSTER + "  security: {}\n  storage: {size: 1Gi}\n  allowedNamespaces: [early, late]\n")
+        host.apply(CLUSTER.replace("temporary: true", "storage: {size: 1Gi}") + "  security: {plaintext: true}\n  allowedNamespaces: [early, late]\n")
         host.wait_ready("brokercluster/main")
         early, late = (KafkaNamespace(shell, name) for name in ("early", "late"))
         for tenant in (early, late):

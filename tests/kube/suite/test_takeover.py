@@ -12,7 +12,7 @@ import pytest
 from harness.paths import MILLRACE, REPOSITORY, kafka_libs
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
-from support.kafka import KafkaNamespace, topic, user
+from support.kafka import KafkaNamespace, broker_cluster, topic, user
 from support.operator import crash
 from support.seaweedfs import POD_TEMPLATE, seaweedfs
 from support.shell import Namespace
@@ -214,7 +214,7 @@ def test_the_partitions_return_to_kafka_and_dedicated_controllers_are_replaced_a
     # Without Kafka and without a status, the same manifest continues with the volumes.
     spec = it.kafka.get(CLUSTER)["spec"]
     it.kafka.kubectl(f"delete {CLUSTER} --cascade=foreground", deadline_s=120)
-    it.kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
+    it.kafka.apply(broker_cluster(spec))
     it.kafka.wait_ready("brokercluster/main", deadline_s=180)
     assert sorted(it.admin("consume old --from-beginning --until-end").splitlines()) == sorted(OLD_RECORDS)
 
@@ -248,7 +248,7 @@ def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: N
     inherited = {field: value for field, value in spec.pop("migration").items() if field != "step"}
 
     def manifest(name: str = "main", **fields: object) -> str:
-        return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": name}, "spec": spec | fields})
+        return broker_cluster(spec | fields, name)
 
     def check_the_client() -> None:
         """It mounts the Secrets, and uses the address, that it had under Strimzi."""

@@ -7,7 +7,7 @@ import pytest
 
 from harness.waiting import until
 from support.applications import SLOW, deploy, produce
-from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, topic
+from support.kafka import THREE_BROKERS, KafkaNamespace, group, kafka_namespace, topic
 from support.operator import metrics
 from support.shell import Namespace, Shell
 
@@ -58,7 +58,7 @@ while True:
 
 @pytest.fixture(scope="module")
 def kafka(operator: Namespace, shell: Shell, local_node: object) -> Iterator[KafkaNamespace]:
-    with kafka_namespace(shell, "target", CLUSTER + "  replicas: 3\n  storage: {size: 1Gi}\n") as kafka:
+    with kafka_namespace(shell, "target", THREE_BROKERS) as kafka:
         yield kafka
 
 

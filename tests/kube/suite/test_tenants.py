@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from harness.waiting import until
 from support.kafka import KafkaNamespace, schema, topic, user
 from support.operator import crash
 from support.seaweedfs import POD_TEMPLATE, seaweedfs
@@ -81,7 +80,7 @@ def test_a_restored_topic_returns_to_its_namespace_only(namespaces: list[KafkaNa
         wait_for_restore_point(infra)
 
         shop.kubectl(f"delete {both} --timeout=60s")
-        until("the topic is deleted", lambda: "orders" not in infra.topics(), DEADLINE_S, 1)
+        millrace(infra, "topics delete orders --yes")
         infra.apply(topic("orders", restoreFrom={}))
         infra.wait_condition("topic orders", "Restored", "True", "Restored", DEADLINE_S)
         infra.kubectl("delete topic orders --timeout=60s")

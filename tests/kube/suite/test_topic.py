@@ -44,6 +44,14 @@ def test_create_grow_configure_and_delete(kafka):
     assert columns[1].split()[:5] == ["orders", "main", "4", "1", "True"]
 
     kafka.kubectl("delete topic orders --timeout=30s")
+    until("the cluster says how to delete the topic", lambda: "millrace topics delete orders" in dict(kafka.events("main")).get("Retained", ""))
+    kafka.apply(topic("orders", config={"retention.ms": 30}, deletionPolicy="Delete"))
+    assert "up to 2 records of orders" in kafka.wait_condition("topic orders", "Ready", "False", "WouldDeleteRecords")["message"]
+    assert kafka.settings("orders") == {"segment.bytes": "1048576"}
+    kafka.kubectl("""patch topic orders --type merge -p '{"spec":{"confirmDeletion":"retention.ms=30"}}'""")
+    kafka.wait_ready("topic/orders")
+    assert kafka.settings("orders")["retention.ms"] == "30"
+    kafka.kubectl("delete topic orders --timeout=30s")
     assert kafka.topics().isdisjoint({"orders"})
 
 
@@ -132,9 +140,10 @@ def test_existing_topics_are_adopted(kafka):
 
 
 def test_two_resources_for_one_topic(kafka):
-    kafka.apply(topic("first", topicName="contested", partitions=1))
+    contested = {"topicName": "contested", "deletionPolicy": "Delete"}
+    kafka.apply(topic("first", **contested, partitions=1))
     kafka.wait_ready("topic/first")
-    kafka.apply(topic("second", topicName="contested", partitions=5, config={"retention.ms": 5}))
+    kafka.apply(topic("second", **contested, partitions=5, config={"retention.ms": 5}))
     condition = kafka.wait_condition("topic second", "Ready", "False", "ResourceConflict")
     assert "first" in condition["message"], condition
     assert kafka.partitions("contested") == 1 and kafka.settings("contested") == {}
@@ -143,7 +152,7 @@ def test_two_resources_for_one_topic(kafka):
     assert kafka.partitions("contested") == 1
     # Renaming a resource in Git: the new one is applied before the old one is deleted.
     kafka.produce("contested", "record")
-    kafka.apply(topic("third", topicName="contested", partitions=2))
+    kafka.apply(topic("third", **contested, partitions=2))
     kafka.kubectl("delete topic first --timeout=30s")
     kafka.wait_ready("topic/third")
     assert kafka.get("topic third")["status"]["origin"] == "Created"
@@ -153,7 +162,7 @@ def test_two_resources_for_one_topic(kafka):
     assert len(notes) == 1 and "Topic topics/first" in notes[0], kafka.events("third")
     # Argo CD deletes the old one first.
     kafka.kubectl("delete topic third --wait=false")
-    kafka.apply(topic("fourth", topicName="contested"))
+    kafka.apply(topic("fourth", **contested))
     kafka.wait_for("topic third", "is deleted", lambda one: one is None, 30)
     kafka.wait_ready("topic/fourth")
     assert kafka.tool("kafka-console-consumer --topic contested --from-beginning --max-messages 1").split() == ["record"]
@@ -195,7 +204,7 @@ def test_a_paused_topic_is_not_changed(kafka):
 
 
 def test_topics_in_other_namespaces_need_permission(kafka, namespace):
-    manifest = topic("guest", partitions=1).replace('{"name": "main"}', '{"name": "main", "namespace": "topics"}')
+    manifest = topic("guest", partitions=1, deletionPolicy="Delete").replace('{"name": "main"}', '{"name": "main", "namespace": "topics"}')
     namespace.apply(manifest)
     namespace.wait_for(
         "topic guest", "is rejected",
@@ -208,7 +217,7 @@ def test_topics_in_other_namespaces_need_permission(kafka, namespace):
     assert kafka.partitions("guest") == 1
     # The resource moves to another namespace, and the topic keeps its records.
     kafka.produce("guest", "record")
-    kafka.apply(topic("guest"))
+    kafka.apply(topic("guest", deletionPolicy="Delete"))
     namespace.kubectl("delete topic guest --timeout=30s")
     kafka.wait_ready("topic/guest")
     assert kafka.tool("kafka-console-consumer --topic guest --from-beginning --max-messages 1").split() == ["record"]

@@ -16,6 +16,7 @@ apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata: {name: main}
 spec:
+  temporary: true
   config: {transaction.partition.verification.enable: false}
   podTemplate: {terminationGracePeriodSeconds: 5}
 """

@@ -14,12 +14,13 @@ from harness import java
 from harness.dashboards import filled, has_value, panels
 from harness.paths import MILLRACE, require
 from harness.waiting import until
-from support.kafka import KafkaNamespace, kafka_namespace, resource, topic, user
+from support.kafka import KafkaNamespace, broker_cluster, kafka_namespace, resource, topic, user
 from support.operator import metrics
 from support.prometheus import Prometheus
 from support.shell import Done
 from test_http import post
 from test_readme import readme_commands
+from test_security import write_secret
 
 OPERATOR = "system:serviceaccount:millrace:millrace-operator"
 TOKEN = "/var/run/secrets/millrace/token"
@@ -35,7 +36,7 @@ SPEC = {
     "config": {"group.initial.rebalance.delay.ms": 0},
     "podTemplate": {"terminationGracePeriodSeconds": 5},
 }
-CLUSTER = json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": SPEC})
+CLUSTER = broker_cluster(SPEC)
 MAIN = {"name": "main", "namespace": "users"}
 
 
@@ -192,22 +193,34 @@ def test_a_user_is_changed_gets_a_new_password_and_is_deleted(secured, millrace)
     secured.wait_for("secret billing-kafka", "is deleted", lambda found: found is None)
 
 
-def test_a_rotation_on_request_and_a_deletion_revoke_logins(secured: KafkaNamespace, millrace: Callable[..., Done]) -> None:
+def test_a_replaced_leak_and_a_deletion_revoke_logins_but_a_rotation_does_not(secured: KafkaNamespace, millrace: Callable[..., Done]) -> None:
     def audited(event: str) -> int:
         return sum(event in line and "User:leaked" in line for line in secured.kubectl("logs main-broker-0").splitlines())
 
-    def rotate(part: str) -> None:
+    def follow(part: str) -> None:
         commands = readme_commands(part, "broker/docs/kubernetes/users.md")
         secured.shell.run(commands.replace("kubectl", "kubectl -n users").replace("billing", "leaked"))
+
+    def supply(password: str) -> None:
+        write_secret(secured, "vault", {"password": password}, labels={"millrace.dev/password-source": "true"})
+        secured.kubectl("""patch user leaked --type merge -p '{"spec": {"passwordFrom": {"name": "vault"}}}'""")
+        until("the User has the password", lambda: secret(secured, "leaked")["password"] == password, 40)
         assert visible(millrace, secret(secured, "leaked")) == {"other"}
 
     secured.apply(user("leaked", consume=[{"topic": "other"}]))
     secured.wait_ready("user/leaked")
-    rotate("password")
+    supply("routine-password")
     assert audited("logged in") > 0 and audited("logins revoked") == 0
 
-    rotate("leak")
+    follow("leak")
+    supply("password-after-the-leak")
     revoked = until("the broker has revoked the logins", lambda: audited("logins revoked"))
+
+    secured.kubectl("""patch user leaked --type merge -p '{"spec": {"passwordFrom": null, "closeConnectionsOnRotation": null}}'""")
+    follow("password")
+    assert visible(millrace, secret(secured, "leaked")) == {"other"}
+    until("the broker has revoked the logins of the deleted Secret", lambda: audited("logins revoked") > revoked)
+    revoked = audited("logins revoked")
     secured.kubectl("delete user leaked --timeout=30s")
     until("the broker has revoked the new logins too", lambda: audited("logins revoked") > revoked)
 
@@ -249,9 +262,9 @@ def test_a_password_is_copied_only_from_a_secret_that_consents(secured: KafkaNam
 
 def test_a_cluster_without_security_is_named(secured):
     paused = {"name": "open", "annotations": {"millrace.dev/pause": "true"}}
-    secured.apply(json.dumps({**json.loads(CLUSTER), "metadata": paused, "spec": {}}))
+    secured.apply(json.dumps({**json.loads(CLUSTER), "metadata": paused, "spec": {"temporary": True}}))
     secured.apply(resource("User", "early", {"clusterRef": {"name": "open"}}))
-    assert "set spec.security: {}" in secured.wait_condition("user early", "Ready", "False", "SecurityDisabled")["message"]
+    assert "set spec.security: {plaintext: false}" in secured.wait_condition("user early", "Ready", "False", "SecurityDisabled")["message"]
     secured.kubectl("delete user/early brokercluster/open --timeout=30s")
 
 

@@ -13,7 +13,7 @@ import pytest
 from harness.prometheus import alert_rules
 from harness.waiting import until
 from support.applications import SLOW, deploy, kill_broker, millrace, produce
-from support.kafka import CLUSTER, group, kafka_namespace, topic
+from support.kafka import THREE_BROKERS, group, kafka_namespace, topic
 from support.operator import crash
 from support.prometheus import Prometheus
 
@@ -138,7 +138,7 @@ def record(kafka, operator, prometheus):
 
 @pytest.fixture(scope="module")
 def recording(operator, shell, local_node, tmp_path_factory):
-    cluster = CLUSTER + "  replicas: 3\n  storage: {size: 1Gi}\n  allowedNamespaces: [verdicts-team]\n"
+    cluster = THREE_BROKERS + "  allowedNamespaces: [verdicts-team]\n"
     rendered = shell.run("helm template millrace charts/millrace --namespace millrace --kube-version 1.34.0 --set metrics.podMonitor.enabled=true")
     with contextlib.ExitStack() as stack:
         kafka = stack.enter_context(kafka_namespace(shell, "verdicts", cluster))

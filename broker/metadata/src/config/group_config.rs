@@ -18,6 +18,9 @@ pub fn earliest_topics(own: &ConfigMap) -> impl Iterator<Item = &str> {
     names.map(str::trim).filter(|name| !name.is_empty())
 }
 
+/// The setting of a group with the id of the last reset that a ConsumerGroup has applied.
+pub const LAST_RESET: &str = "last.offset.reset.id";
+
 /// The setting of a group with the time for which its records may wait.
 pub const PATIENCE: &str = "consumer.patience.ms";
 

@@ -24,7 +24,8 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub use backlog::{BACKLOG_MAX_BYTES, BacklogConfig, QueueTopic, RETENTION_QUEUE};
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
 pub use group_config::{
-    EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, PATIENCE, earliest_topics, patience,
+    EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, LAST_RESET, PATIENCE, earliest_topics,
+    patience,
 };
 pub use hold::{HELD_PARTITIONS, Hold};
 pub use lookup::{

@@ -3,7 +3,7 @@
 use super::def::ConfigType::{self, Boolean, Int};
 use super::def::Validator::{self, Any, Between, Custom, OneOf};
 use super::def::{ConfigDef, UpdateMode, broker};
-use super::group_config::{Bounds, EARLIEST_TOPICS, GroupKey, PATIENCE, broker_number};
+use super::group_config::{Bounds, EARLIEST_TOPICS, GroupKey, LAST_RESET, PATIENCE, broker_number};
 use super::resolve::{ConfigLayers, ConfigMap};
 use super::value::{ConfigError, ConfigValue};
 use crate::image::{ClusterImage, ResourceType};
@@ -132,6 +132,14 @@ static GROUP_DEFS: &[ConfigDef] = &[
         Validator::AtLeast(0),
         "How long records may wait for a consumer group's commit, or jobs for a worker, before the group no longer \
          keeps up. 0 means a minute, or longer if the group pauses regularly. Kafka does not have this setting.",
+    ),
+    group(
+        LAST_RESET,
+        ConfigType::String,
+        "",
+        Any,
+        "The offsetReset.id that the operator has applied last, so that a ConsumerGroup that is created again does not \
+         repeat the reset. Kafka does not have this setting.",
     ),
     group(
         "consumer.assignor.offload.enable",

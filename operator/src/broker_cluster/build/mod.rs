@@ -20,7 +20,7 @@ use super::names::{
     self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, OPERATOR_PORT, bootstrap_service, headless_service, labels,
     selector,
 };
-use super::validate::container_ports;
+use super::validate::{container_ports, pods_of};
 use crate::resource::ObjectKey;
 pub use disruption::*;
 pub use listener_services::{listener_services, tls_routes};
@@ -144,7 +144,11 @@ fn operator_peer(namespace: &str) -> Value {
 }
 
 /// `None` if the spec disables it. The brokers and the operator can always connect.
-pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> Option<Value> {
+pub fn network_policy(
+    cluster: &ValidatedCluster,
+    operator_namespace: &str,
+    scrape_namespaces: &[String],
+) -> Option<Value> {
     let name = &cluster.key.name;
     let brokers = json!({ "matchLabels": cluster.node_selector() });
     let mut clients: Vec<Value> = cluster.clients.as_ref()?.iter().map(|peer| json!(peer)).collect();
@@ -172,14 +176,16 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
     if cluster.has_several_nodes() {
         ingress.push(json!({ "from": [{ "podSelector": brokers }], "ports": port(BROKERS_PORT) }));
     }
-    // No selector matches clients outside Kubernetes, nor the kubelet's probes.
+    // No selector matches clients outside Kubernetes.
     ingress.extend(cluster.listeners.iter().map(|listener| match listener.kind {
         ListenerKind::ClusterIP => json!({ "from": clients, "ports": port(listener.port) }),
         ListenerKind::NodePort | ListenerKind::LoadBalancer | ListenerKind::TLSRoute => {
             json!({ "ports": port(listener.port) })
         }
     }));
-    ingress.push(json!({ "ports": port(HTTP_PORT) }));
+    // The kubelet's probes need no rule: a pod always accepts connections from its node.
+    clients.extend((!scrape_namespaces.is_empty()).then(|| json!(pods_of(scrape_namespaces.to_vec()))));
+    ingress.push(json!({ "from": clients, "ports": port(HTTP_PORT) }));
     let spec = json!({ "podSelector": brokers, "ingress": ingress, "policyTypes": ["Ingress"] });
     let fields = json!({ "spec": spec });
     Some(object(cluster, "networking.k8s.io/v1", "NetworkPolicy", names::broker(name), fields))

@@ -72,7 +72,7 @@ fn check(spec: &str, advertised: &Advertised, expected: ExpectFile) {
         all += &yaml::<Service>(service);
     }
     all += &yaml::<PodDisruptionBudget>(&pod_disruption_budget(cluster));
-    all += &yaml::<NetworkPolicy>(&network_policy(cluster, "millrace").unwrap());
+    all += &yaml::<NetworkPolicy>(&network_policy(cluster, "millrace", &["monitoring".to_owned()]).unwrap());
     all += &yaml::<StatefulSet>(&stateful_set(cluster, advertised, cluster.replicas, None));
     expected.assert_eq(&all);
 }
@@ -217,8 +217,9 @@ podTemplate:
 #[test]
 fn additional_containers_and_volumes() {
     let cluster = &cluster(ADDITIONS);
-    let all = yaml::<NetworkPolicy>(&network_policy(cluster, "millrace").unwrap())
-        + &yaml::<StatefulSet>(&stateful_set(cluster, &Advertised::new(), 1, None));
+    let all =
+        yaml::<NetworkPolicy>(&network_policy(cluster, "millrace", &["monitoring".to_owned()]).unwrap())
+            + &yaml::<StatefulSet>(&stateful_set(cluster, &Advertised::new(), 1, None));
     expect_file!["snapshots/additions.yaml"].assert_eq(&all);
 }
 
@@ -367,7 +368,7 @@ fn only_several_brokers_have_addresses_before_they_are_ready() {
 fn only_clients_may_connect_to_a_listener_of_type_cluster_ip() {
     let listeners = "listeners: [{name: own, type: ClusterIP, port: 9094, insecure: true},
         {name: cloud, type: LoadBalancer, port: 9095, insecure: true}]";
-    let policy = network_policy(&cluster(listeners), "millrace").unwrap();
+    let policy = network_policy(&cluster(listeners), "millrace", &["monitoring".to_owned()]).unwrap();
     let rules = policy["spec"]["ingress"].as_array().unwrap();
     let peers = |port: i32| &rules.iter().find(|rule| rule["ports"][0]["port"] == port).unwrap()["from"];
     assert!(peers(9092).is_array() && peers(9095).is_null());
@@ -434,7 +435,10 @@ fn the_http_api_is_open_only_with_its_listener_and_for_no_more_peers() {
         let file = properties(&cluster, 0, &Advertised::new());
         let name = file.lines().find_map(|line| line.strip_prefix("http.api.listener.name="));
         let rules =
-            network_policy(&cluster, "millrace").unwrap()["spec"]["ingress"].as_array().unwrap().clone();
+            network_policy(&cluster, "millrace", &["monitoring".to_owned()]).unwrap()["spec"]["ingress"]
+                .as_array()
+                .unwrap()
+                .clone();
         let peers =
             |port: i32| rules.iter().find(|it| it["ports"][0]["port"] == port).map(|it| it["from"].clone());
         assert_eq!(peers(8081), name.and(peers(KAFKA_PORT)));

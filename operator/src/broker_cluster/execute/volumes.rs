@@ -2,54 +2,74 @@
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::runtime::events::EventType;
 use kube::{Api, Client, ResourceExt};
+use millrace_crds::BrokerCluster;
 use serde_json::Value;
 
 use crate::api::apply::list;
 use crate::api::error::ReconcileError;
-use crate::broker_cluster::ValidatedCluster;
-use crate::broker_cluster::children::{Children, is_unbound};
+use crate::broker_cluster::claims::is_unbound;
 use crate::broker_cluster::names::label_query;
-use crate::broker_cluster::plan::volumes::{UnboundClaims, unused_claims};
-use crate::resource::{FIELD_MANAGER, ObjectKey};
+use crate::broker_cluster::plan::volumes::UnboundClaims;
+use crate::context::Context;
+use crate::controller::reference;
+use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey, is_deleted};
 
-/// Deletes claims of a cluster that were never bound. They contain no data, and a new cluster with the same
-/// name would use them with their old size and storage class.
-pub async fn delete_unbound(client: &Client, cluster: &ObjectKey) -> Result<(), ReconcileError> {
-    delete(client, cluster, &UnboundClaims::All).await
+/// Deletes the claims of a cluster with this uid, each with an Event.
+pub(in crate::broker_cluster) struct ClaimDeleter<'a> {
+    pub(in crate::broker_cluster) context: &'a Context,
+    pub(in crate::broker_cluster) cluster: &'a ObjectKey,
+    pub(in crate::broker_cluster) uid: Option<String>,
 }
 
-/// Deletes unbound claims that remain of an earlier cluster, or of brokers that were removed before they were scheduled.
-pub async fn delete_unused(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    children: &Children,
-) -> Result<(), ReconcileError> {
-    let Some(unused) = unused_claims(children) else { return Ok(()) };
-    delete(client, &cluster.key, &unused).await
-}
-
-pub(super) async fn delete(
-    client: &Client,
-    cluster: &ObjectKey,
-    unused: &UnboundClaims,
-) -> Result<(), ReconcileError> {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
-    let mut claims: Vec<PersistentVolumeClaim> =
-        list(client, &cluster.namespace, &label_query(&cluster.name)).await?;
-    claims.retain(is_unbound);
-    if let UnboundClaims::Named(names) = unused {
-        claims.retain(|claim| names.contains(&claim.name_any()));
+impl ClaimDeleter<'_> {
+    /// Deletes claims that were never bound. A new broker with their name would use them with their old size and storage class.
+    pub(in crate::broker_cluster) async fn delete_unbound(
+        &self,
+        unused: &UnboundClaims,
+    ) -> Result<(), ReconcileError> {
+        let is_unused = |claim: &PersistentVolumeClaim| match unused {
+            UnboundClaims::All => true,
+            UnboundClaims::Named(names) => names.contains(&claim.name_any()),
+        };
+        self.delete(|claim| is_unbound(claim) && is_unused(claim), "it never had a volume").await
     }
-    for claim in claims {
-        let unchanged = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
-        let params = DeleteParams { preconditions: Some(unchanged), ..DeleteParams::default() };
-        match api.delete(&claim.name_any(), &params).await {
-            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
-            deleted => drop(deleted?),
+
+    /// Deletes the claim of a node that has left the cluster.
+    pub(super) async fn delete_drained(&self, name: &str) -> Result<(), ReconcileError> {
+        self.delete(
+            |claim| claim.name_any() == name,
+            "its node was removed, and storage.retainOnDelete is false",
+        )
+        .await
+    }
+
+    async fn delete(
+        &self,
+        is_selected: impl Fn(&PersistentVolumeClaim) -> bool,
+        cause: &str,
+    ) -> Result<(), ReconcileError> {
+        let (client, cluster) = (&self.context.client, self.cluster);
+        let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
+        let mut claims: Vec<PersistentVolumeClaim> =
+            list(client, &cluster.namespace, &label_query(&cluster.name)).await?;
+        claims.retain(|claim| !is_deleted(claim) && is_selected(claim));
+        let regarding = reference(BrokerCluster::KIND, cluster, self.uid.clone());
+        for claim in claims {
+            // An unbound claim must not have got a volume meanwhile.
+            let resource_version = claim.resource_version().filter(|_| is_unbound(&claim));
+            let unchanged = Preconditions { uid: claim.uid(), resource_version };
+            let params = DeleteParams { preconditions: Some(unchanged), ..DeleteParams::default() };
+            match api.delete(&claim.name_any(), &params).await {
+                Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => continue,
+                deleted => drop(deleted?),
+            }
+            let note = format!("deleted the volume claim {}, because {cause}", claim.name_any());
+            self.context.events.publish(EventType::Normal, &regarding, "ClaimDeleted", note).await;
         }
+        Ok(())
     }
-    Ok(())
 }
 
 pub(super) async fn patch(

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use millrace_client::{AlterConfigOp, DEFAULT_RETENTION_MS, retention_setting};
 use millrace_crds::Condition;
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 
+use crate::broker_cluster::validate::RETENTION_MS;
 use crate::conditions::{CONFIG_APPLIED, is_false};
-use crate::kafka::configs::{ConfigChange, Configs, diff};
+use crate::kafka::configs::{ConfigChange, Configs, diff, operation};
 use crate::kafka::throttle;
 
 /// The brokers set it when they store the first schema. Without it, they refuse further schemas.
@@ -28,6 +30,14 @@ pub fn changes(wanted: &BTreeMap<String, String>, current: &Configs) -> Vec<Conf
     changes.retain(|change| !throttle::RATES.contains(&change.name.as_str()));
     changes.retain(|change| change.name != REGISTRY_MODE || change.to.is_some());
     changes
+}
+
+/// The changes of retention and compaction. Without `log.retention.ms`, the brokers' files will have no retention either.
+pub(super) fn retention_changes(wanted: &BTreeMap<String, String>, current: &Configs) -> Vec<AlterConfigOp> {
+    let changes =
+        changes(wanted, current).into_iter().filter(|change| retention_setting(&change.name).is_some());
+    let default = |name: &str| (name == RETENTION_MS).then(|| DEFAULT_RETENTION_MS.to_string());
+    changes.map(|ConfigChange { name, to, .. }| operation(&name, to.or_else(|| default(&name)))).collect()
 }
 
 /// `are_all_running` is true if all brokers are ready, and none has to restart.

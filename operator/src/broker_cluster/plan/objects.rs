@@ -78,6 +78,7 @@ pub fn prerequisites(
     cluster: &ValidatedCluster,
     children: &Children,
     operator_namespace: &str,
+    scrape_namespaces: &[String],
 ) -> Vec<Change> {
     let services = build::listener_services(cluster);
     let node_port = |service: &Value| service["spec"]["ports"][0]["nodePort"].as_i64();
@@ -107,7 +108,7 @@ pub fn prerequisites(
     changes.extend(in_the_way);
     changes.extend(services.into_iter().map(|service| Change::Apply(Kind::Service, service)));
     changes.extend(unused);
-    changes.push(match build::network_policy(cluster, operator_namespace) {
+    changes.push(match build::network_policy(cluster, operator_namespace, scrape_namespaces) {
         Some(policy) => Change::Apply(Kind::NetworkPolicy, policy),
         None => Change::Delete(Kind::NetworkPolicy, names::broker(&cluster.key.name)),
     });
@@ -251,7 +252,8 @@ mod tests {
     fn objects_that_the_spec_does_not_have_are_deleted() {
         let service = serde_json::from_value(json!({ "metadata": { "name": "main-outside-0" } })).unwrap();
         let children = Children { listener_services: vec![service], ..Children::default() };
-        let mut changes = prerequisites(&cluster("networkPolicy: {enabled: false}"), &children, "millrace");
+        let mut changes =
+            prerequisites(&cluster("networkPolicy: {enabled: false}"), &children, "millrace", &[]);
         changes.retain(|change| !matches!(change, Change::Apply(..)));
         let deleted = [(Kind::Service, "main-outside-0"), (Kind::NetworkPolicy, "main-broker")];
         assert_eq!(changes, deleted.map(|(kind, name)| Change::Delete(kind, name.to_owned())));
@@ -271,7 +273,7 @@ mod tests {
         let listener_services = serde_json::from_value(services.into()).unwrap();
         let children = Children { listener_services, ..Children::default() };
         let deleted_first = |listeners: &[(&str, &str)]| -> Vec<String> {
-            let changes = prerequisites(&with(listeners), &children, "millrace").into_iter();
+            let changes = prerequisites(&with(listeners), &children, "millrace", &[]).into_iter();
             let before = changes.take_while(
                 |change| !matches!(change, Change::Apply(_, object) if object["spec"]["type"] == "NodePort"),
             );

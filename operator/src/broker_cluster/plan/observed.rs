@@ -11,7 +11,9 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
-use millrace_client::{BrokerNode, ClientError, Feature, LogDir, Move, RegisteredBroker, Sizes};
+use millrace_client::{
+    AlterConfigOp, BrokerNode, ClientError, Feature, LogDir, Move, RegisteredBroker, Sizes,
+};
 use millrace_crds::{
     BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus, MigrationPhase, REPLACE_CA_ANNOTATION,
     SecurityPhase,
@@ -91,6 +93,8 @@ pub(crate) struct Observed<'a> {
     pub(crate) resource: ClusterResource<'a>,
     /// The namespace of the operator, which may always connect to brokers.
     pub(crate) operator_namespace: &'a str,
+    /// The namespaces whose pods may read the metrics of brokers.
+    pub(crate) scrape_namespaces: &'a [String],
     /// For how long a broker must have been ready before another one may stop.
     pub(crate) restart_pause: Duration,
     pub(crate) now: Timestamp,
@@ -145,6 +149,8 @@ pub(crate) enum Read {
     },
     /// Whether the brokers do not know one of these static configs.
     UnknownConfig(BTreeMap<String, String>),
+    /// Whether these changes of all brokers would delete records that this `confirmDeletion` does not allow.
+    Deletion(Vec<AlterConfigOp>, Option<String>),
     /// For each CA, the first broker that is not ready for the next step of its replacement.
     LateBrokers(Confidential<Box<[Option<Ca>; 2]>>, Vec<BrokerPod>),
 }
@@ -172,6 +178,7 @@ pub(crate) struct Responses {
     pub(crate) tiered_topics: Option<Vec<String>>,
     pub(crate) configs: Option<Result<Configs, ClientError>>,
     pub(crate) unknown_config: Option<Option<Problem>>,
+    pub(crate) deletion: Option<Option<Problem>>,
     pub(crate) late_brokers: Option<[Option<i32>; 2]>,
     pub(crate) secrets: BTreeMap<String, Option<Secret>>,
 }
@@ -282,6 +289,11 @@ impl Observed<'_> {
         configs: &BTreeMap<String, String>,
     ) -> Result<&Option<Problem>, Read> {
         self.responses.unknown_config.as_ref().ok_or_else(|| Read::UnknownConfig(configs.clone()))
+    }
+
+    pub(super) fn deletion(&self, changes: Vec<AlterConfigOp>) -> Result<&Option<Problem>, Read> {
+        let confirmed = &self.resource.object.spec.confirm_deletion;
+        self.responses.deletion.as_ref().ok_or_else(|| Read::Deletion(changes, confirmed.clone()))
     }
 
     pub(super) fn late_brokers(

@@ -19,6 +19,7 @@ use super::{
     certificates, configs, features, identity, migration, phase, rebalance, replace_ca, report, resize,
     restart, routes, scale, store_change, support, volumes,
 };
+use crate::api::error::ReconcileError;
 use crate::broker_cluster::build;
 use crate::broker_cluster::children::{BrokerPod, Children};
 use crate::broker_cluster::validate::validate;
@@ -45,6 +46,7 @@ const STAGES: &[Stage] = &[
     restart::begin_upgrade,
     restart::record_upgrade,
     check_static_configs,
+    |pass, seen| unless_migrating(check_retention, pass, seen),
     support::check_object_storage,
     support::check_http,
     phase::mark_volumes,
@@ -165,8 +167,29 @@ fn check_static_configs(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     Ok(Vec::new())
 }
 
+/// Ends the pass before a config that would delete records reaches the brokers or their files.
+fn check_retention(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    if pass.health != Health::Reachable || !pass.children.is_any_ready() {
+        return Ok(Vec::new());
+    }
+    let Ok(current) = seen.configs(false)? else { return Ok(Vec::new()) };
+    let changes = configs::retention_changes(&pass.cluster.dynamic_configs, current);
+    if !changes.is_empty()
+        && let Some(problem) = seen.deletion(changes)?
+    {
+        return Ok(vec![Action::fail(problem.clone())]);
+    }
+    pass.is_retention_checked = true;
+    Ok(Vec::new())
+}
+
 fn apply_prerequisites(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
-    let changes = objects::prerequisites(&pass.cluster, &pass.children, seen.operator_namespace);
+    let changes = objects::prerequisites(
+        &pass.cluster,
+        &pass.children,
+        seen.operator_namespace,
+        seen.scrape_namespaces,
+    );
     Ok(changes.into_iter().map(Action::Object).collect())
 }
 
@@ -209,6 +232,12 @@ fn set_dynamic_configs(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
         Ok(current) => current,
         Err(error) => return Ok(after_config_error(pass, error)),
     };
+    // The brokers have begun to respond during this pass.
+    if !pass.is_retention_checked
+        && !configs::retention_changes(&pass.cluster.dynamic_configs, current).is_empty()
+    {
+        return Ok(vec![Action::Fail(ReconcileError::busy())]);
+    }
     let plan = configs::plan(&pass.cluster.dynamic_configs, current, seen.has_controller(), are_all_running);
     pass.config = plan.pending;
     Ok(Vec::from_iter(

@@ -98,8 +98,6 @@ pub(crate) fn unused_claims(children: &Children) -> Option<UnboundClaims> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn volume(name: &str, requested: &str, capacity: Option<&str>) -> Volume {
@@ -156,16 +154,5 @@ mod tests {
         ] {
             assert_eq!(bytes(quantity), expected, "{quantity:?}");
         }
-    }
-
-    #[test]
-    fn only_a_pending_claim_without_a_volume_is_unbound() {
-        let is_unbound = |volume: Option<&str>, phase: Option<&str>| {
-            let claim = json!({ "spec": { "volumeName": volume }, "status": { "phase": phase } });
-            crate::broker_cluster::children::is_unbound(&serde_json::from_value(claim).unwrap())
-        };
-        assert!(is_unbound(None, Some("Pending")));
-        assert!(!is_unbound(Some("pv-1"), Some("Bound")) && !is_unbound(Some("pv-1"), Some("Pending")));
-        assert!(!is_unbound(None, None));
     }
 }

@@ -3,27 +3,13 @@
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION};
 
 use super::{Decision, Observed};
+use crate::api::events::{Event, normal, warning};
 use crate::conditions::{
     AUTOSCALING_BLOCKED, CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY,
     RECORDS_AT_RISK, RECORDS_LOST, SCALING_LIMITED, STALLED, find, find_warning, has, has_new_reason,
 };
 use crate::consumer_group::reset::ResetState;
 use crate::consumer_group::status::{DEAD_LETTERS_NOT_READY, INTERRUPTED, TOPIC_NOT_FOUND, is_lagging};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::consumer_group) struct Event {
-    pub(in crate::consumer_group) is_warning: bool,
-    pub(in crate::consumer_group) reason: String,
-    pub(in crate::consumer_group) note: String,
-}
-
-fn normal(reason: &str, note: String) -> Event {
-    Event { is_warning: false, reason: reason.to_owned(), note }
-}
-
-fn warning(reason: &str, note: String) -> Event {
-    Event { is_warning: true, ..normal(reason, note) }
-}
 
 pub(super) fn of_scaling(observed: &Observed<'_>, decision: &Decision) -> Vec<Event> {
     let mut events = Vec::new();

@@ -338,6 +338,8 @@ spec:
                   fieldPath: metadata.namespace
             - name: RESTART_PAUSE_SECONDS
               value: "35"
+            - name: SCRAPE_NAMESPACES
+              value: "monitoring"
             # Otherwise glibc keeps the highest memory use of each thread separately.
             - name: MALLOC_ARENA_MAX
               value: "1"

@@ -11,9 +11,11 @@ apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata: {name: main}
 spec:
+  temporary: true
   config: {group.initial.rebalance.delay.ms: 0}
   podTemplate: {terminationGracePeriodSeconds: 5}
 """
+THREE_BROKERS = CLUSTER.replace("  temporary: true\n", "  replicas: 3\n  storage: {size: 1Gi}\n")
 
 
 class KafkaNamespace(Namespace):
@@ -95,6 +97,14 @@ def kafka_namespace(shell, name, cluster=CLUSTER):
         yield kafka
     finally:
         shell.run(f"kubectl delete namespace {name} --ignore-not-found --wait=false")
+
+
+def broker_cluster(spec, name="main", **metadata):
+    """The manifest of a BrokerCluster that is temporary without storage, and keeps port 9092 open unless `security` closes it."""
+    spec = spec | ({} if spec.get("storage") else {"temporary": True})
+    if spec.get("security") is not None:
+        spec["security"] = {"plaintext": True} | spec["security"]
+    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": name, **metadata}, "spec": spec})
 
 
 def resource(kind, name, spec, **metadata):

@@ -241,7 +241,28 @@ spec:
   - ports:
     - port: 9095
       protocol: TCP
-  - ports:
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          team: shop
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: broker
+          app.kubernetes.io/instance: main
+          app.kubernetes.io/name: millrace
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: millrace
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: millrace-operator
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - monitoring
+    ports:
     - port: 9644
       protocol: TCP
   podSelector:

@@ -173,7 +173,31 @@ spec:
     ports:
     - port: 9092
       protocol: TCP
-  - ports:
+  - from:
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - shop
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: broker
+          app.kubernetes.io/instance: main
+          app.kubernetes.io/name: millrace
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: millrace
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: millrace-operator
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - monitoring
+    ports:
     - port: 9644
       protocol: TCP
   podSelector:

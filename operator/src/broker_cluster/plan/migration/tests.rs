@@ -103,6 +103,7 @@ impl Scene {
         let seen = Observed {
             resource: ClusterResource { key: &self.cluster.key.clone(), object: &object, status: &status },
             operator_namespace: "millrace",
+            scrape_namespaces: &[],
             now: Timestamp::now(),
             health: Health::Reachable,
             cluster: None,

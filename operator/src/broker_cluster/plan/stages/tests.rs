@@ -77,6 +77,7 @@ fn plan_pass_of(
         let mut seen = Observed {
             resource: ClusterResource { key: &key, object: &object, status: &status },
             operator_namespace: "millrace",
+            scrape_namespaces: &[],
             restart_pause: RESTART_PAUSE,
             now: Timestamp::now(),
             health: health.clone(),
