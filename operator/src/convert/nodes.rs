@@ -174,7 +174,7 @@ impl<'s, 'a> Nodes<'s, 'a> {
                 storage = Value::Null;
                 source.note(
                     path,
-                    "without spec.storage, the broker's data has no limit, and is lost with its pod",
+                    "in a temporary cluster, the broker's data has no limit, and is lost with its pod",
                 );
             } else if is_ephemeral(source.get(path)) {
                 source.note(path, "several nodes need volumes, which are deleted with the cluster");
@@ -199,7 +199,7 @@ impl<'s, 'a> Nodes<'s, 'a> {
             .zip(&mut pools)
             .for_each(|(number, pool)| pool["firstId"] = json!(number.saturating_mul(step)));
         (
-            json!({ "replicas": replicas, "storage": storage, "pools": (!pools.is_empty()).then_some(pools) }),
+            json!({ "replicas": replicas, "storage": storage, "temporary": storage.is_null().then_some(true), "pools": (!pools.is_empty()).then_some(pools) }),
             brokers,
         )
     }

@@ -358,10 +358,9 @@ fn topics_outlive_their_resources() {
         ]
         .concat(),
     );
-    let expected = "{clusterRef: {name: main}, topicName: Orders, partitions: 4, replicationFactor: 3, deletionPolicy: Retain,
+    let expected = "{clusterRef: {name: main}, topicName: Orders, partitions: 4, replicationFactor: 3,
         config: {cleanup.policy: 'compact,delete'}}";
     assert_eq!((result.spec(0), result.differences()), (&yaml(expected), vec![(Deletion, "ms")]));
-    assert_eq!(result.spec(1)["deletionPolicy"], "Retain");
     assert_eq!(
         result.manifests[1].value["metadata"],
         yaml("{name: old, annotations: {millrace.dev/pause: 'true'}}")

@@ -26,7 +26,6 @@ pub(super) fn convert(topic: &mut Source<'_>, input: &Input<'_>) -> Option<Value
         "partitions": topic.take("spec.partitions"),
         "replicationFactor": topic.take("spec.replicas"),
         "config": unless_empty(configs::of_topic(topic)),
-        "deletionPolicy": "Retain",
     });
     Some(topic.resource("Topic", spec))
 }

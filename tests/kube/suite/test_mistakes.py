@@ -1,7 +1,6 @@
 """The usual mistakes of Git, Helm and restores lose no record of an installation that follows the README."""
 
 import json
-import os
 import re
 
 import pytest
@@ -9,8 +8,8 @@ import pytest
 from conftest import IMAGE_VALUES
 from harness.paths import CACHE, MILLRACE, REPOSITORY
 from harness.waiting import until
-from support.cluster import call
 from support.kafka import KafkaNamespace, broker_cluster, group, topic, user
+from support.last_release import RELEASED, load_last_release
 from test_gitops import files
 from test_readme import readme_commands
 
@@ -18,7 +17,6 @@ DEADLINE_S = 180
 README = (REPOSITORY / "README.md").read_text()
 MANIFESTS = re.search(r"```yaml\n(.*?)```", README, re.S)[1]
 INSTALL = re.search(r"^helm upgrade --install .*\n.*", README, re.M)[0]
-RELEASED = REPOSITORY / "target" / "image" / "last-release"
 CLUSTER = "brokercluster main"
 
 
@@ -290,11 +288,7 @@ def test_each_mistake_can_be_undone(release, tmp_path):
 
 @pytest.mark.long
 def test_an_upgrade_keeps_topics_with_the_old_finalizer_and_clusters_with_the_old_defaults(release, local_node):
-    output = call(REPOSITORY / "tests" / "kube" / "last-release")
-    if not RELEASED.exists():
-        assert not os.environ.get("CI"), output
-        pytest.skip(output)
-    local_node.load(RELEASED / "image.tar")
+    load_last_release(local_node)
     values = "cluster.enabled=true,cluster.spec.storage.size=1Gi,cluster.security.enabled=true,cluster.spec.config.log\\.retention\\.hours=24"
     installed = release.helm(f"helm install millrace {RELEASED}/charts/millrace {IMAGE_VALUES},image.tag=released --set '{values}'")
     assert installed.code == 0, str(installed)

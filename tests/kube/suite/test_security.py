@@ -13,7 +13,7 @@ from harness.paths import MILLRACE
 from harness.waiting import until
 from support.cluster import call
 from support.continuous import ContinuousClient, violations
-from support.kafka import KafkaNamespace, group, kafka_namespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, group, kafka_namespace, topic
 from support.last_release import RELEASED_IMAGE, load_last_release
 from support.operator import crash, metrics
 
@@ -25,7 +25,7 @@ LOGIN = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sa
 
 
 def manifest(**spec):
-    return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    return broker_cluster(spec)
 
 
 def patch(kafka, **spec):

@@ -10,7 +10,7 @@ from conftest import IMAGE_VALUES
 from harness.paths import MILLRACE
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
-from support.kafka import KafkaNamespace, topic
+from support.kafka import KafkaNamespace, broker_cluster, topic
 from support.last_release import RELEASED_IMAGE, load_last_release
 from support.operator import crash
 
@@ -74,7 +74,7 @@ def test_brokers_are_upgraded_with_the_release(kafka, shell):
     kafka.wait_ready("topic/kept")
     kafka.produce("kept", "before")
     # A cluster with its own image is not upgraded.
-    pinned = {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "pinned"}, "spec": {"image": IMAGE}}
+    pinned = {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "pinned"}, "spec": {"temporary": True, "image": IMAGE}}
     kafka.apply(json.dumps(pinned))
     kafka.wait_ready("brokercluster/pinned")
     first = kafka.get("pod pinned-broker-0")["metadata"]["uid"]
@@ -129,7 +129,7 @@ def test_other_clusters_are_upgraded_while_a_topic_blocks_one(kafka, local_node)
     image = "millrace:later"
     local_node.tag(IMAGE, image)
     spec = {"replicas": 2, "storage": {"size": "1Gi"}}
-    kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "tight"}, "spec": spec}))
+    kafka.apply(broker_cluster(spec, "tight"))
     pairs = lambda minimum: topic("pairs", clusterRef={"name": "tight"}, replicationFactor=2, config={"min.insync.replicas": minimum})
     kafka.apply(pairs(2))
     kafka.wait_ready("brokercluster/main", "brokercluster/tight", "topic/pairs", deadline_s=120)
