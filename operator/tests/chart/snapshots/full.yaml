@@ -414,6 +414,7 @@ spec:
   config:
     log.retention.hours: 24
   security:
+    plaintext: true
     users:
     - namespace: billing
       prefixes:
