@@ -123,7 +123,7 @@ def mistype_the_retention(release):
     pods = lambda: {pod["metadata"]["uid"] for pod in release.all("pods")}
     before = pods()
     release.kubectl("""patch brokercluster main --type merge -p '{"spec": {"config": {"log.retention.hours": 0}}}'""")
-    assert "such as orders" in release.wait_condition(CLUSTER, "Ready", "False", "WouldDeleteRecords")["message"]
+    assert "1000 records of orders" in release.wait_condition(CLUSTER, "Ready", "False", "WouldDeleteRecords")["message"]
     assert release.millrace("config get topic orders retention.ms") == "604800000\n"
     release.kubectl("""patch brokercluster main --type merge -p '{"spec": {"config": null}}'""")
     release.settle(CLUSTER, "topic orders")
