@@ -60,6 +60,10 @@ pub const MIRROR_VERSION: &str = "topic.mirror.version";
 /// stays 0, because these settings change no stored data.
 pub(crate) const HOLD_VERSION: &str = "hold.version";
 
+/// The feature that brokers register if they have the defaults of [`ClusterImage::has_safe_defaults`]. Only Millrace has it. Its
+/// level stays 0, because these defaults change no stored data.
+const DEFAULTS_VERSION: &str = "defaults.version";
+
 /// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels. A controller
 /// of Apache Kafka rejects a broker unless these include all finalized levels above 0.
 pub const SUPPORTED_FEATURES: [(&str, i16, i16); 7] = [
@@ -85,6 +89,7 @@ pub fn registered_features() -> impl Iterator<Item = (&'static str, i16, i16)> {
         (HOLD_VERSION, 0, 1),
         (SCHEDULE_VERSION, 0, 1),
         (MIRROR_VERSION, 0, 1),
+        (DEFAULTS_VERSION, 0, 1),
     ])
 }
 
@@ -158,6 +163,13 @@ impl ClusterImage {
             broker.features.iter().find(|it| it.name == feature).map_or(0, |it| it.max_version)
         });
         highest.min().unwrap_or(0)
+    }
+
+    /// Whether the defaults apply that need all brokers, such as the retention that waits for readers. They do not while a broker
+    /// of Apache Kafka or of an earlier version is registered, even if it is down.
+    #[must_use]
+    pub fn has_safe_defaults(&self) -> bool {
+        self.highest_common_level(DEFAULTS_VERSION) > 0
     }
 
     /// Whether all registered brokers can coordinate transactions and write their markers. Earlier versions of Millrace
