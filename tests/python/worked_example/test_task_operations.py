@@ -244,12 +244,11 @@ def test_a_moved_task_runs_under_its_old_path_and_sees_its_planned_time(project:
 
 @pytest.mark.long
 def test_the_check_warns_where_results_are_needed(shop: Project) -> None:
-    shop.env["DATABASE_OPTIONS"] = json.dumps({"ATOMIC_REQUESTS": True})
     shop.run("check", "--fail-level", "WARNING")
     shop.options["RESULTS"] = False
     shop.run("check")
     warnings = shop.programs[-1].log_tail()
-    assert "(millrace.W003) With ATOMIC_REQUESTS" in warnings and "(millrace.W004) shop.limited.once has attempts=1" in warnings
+    assert "(millrace.W004) shop.limited.once has attempts=1" in warnings
     assert "three_times" not in warnings
 
 

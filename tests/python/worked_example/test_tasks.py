@@ -31,7 +31,7 @@ class Project:
         self.python, self.mariadb, self.brokers, self.directory = python_of(environment), mariadb, brokers, directory
         self.database = next(DATABASES)
         self.env = {**mariadb.new_database(self.database), "PYTHONPATH": str(PACKAGE), "PYTHONWARNINGS": "error::ResourceWarning"}
-        self.options = {"URL": brokers.api_url.split(",")}
+        self.options = {"URL": brokers.api_url.split(","), "PREFIX": "tasks."}
         self.programs = []
         self.run("migrate", "--run-syncdb")
 
@@ -225,7 +225,7 @@ def test_mistakes_end_the_worker_with_a_reason(project):
     mistakes = [
         ({}, [], "URL is missing"),
         ({**url, "RETRIES": 1}, [], "'RETRIES' is not one of URL"),
-        ({"URL": "localhost:9092"}, [], "is not a URL such as"),
+        ({**url, "URL": "localhost:9092"}, [], "is not a URL such as"),
         ({**url, "ATTEMPTS": 20}, [], "ATTEMPTS sets it to 20"),
         (url, ["--queue", "mial"], "the queue 'mial' is not in QUEUES, which has default, mail"),
         ({**url, "TASK_TIMEOUT": 60}, ["--processes", "0"], "has a time limit, which needs a worker with child processes"),
@@ -312,21 +312,69 @@ def test_a_project_that_cannot_be_loaded_twice_runs_without_children(project):
     assert "tasks run as with --processes 0" in worker.log_tail()
 
 
-def test_on_commit_enqueues_after_the_commit_and_not_after_a_rollback(project):
-    project.worker()
-    project.shell("""
+@pytest.mark.parametrize("environment", [pytest.param("django-6", marks=pytest.mark.ci), "kafka-python-3"], ids=["django-6", "backport"])
+def test_a_task_is_sent_on_commit_and_not_after_a_rollback(project):
+    announced = project.shell("""
 from functools import partial
-from django.db import transaction
+from django.db import connections, transaction
+connections.settings["other"] = connections.settings["default"]
+def announce(task_result, **_):
+    print(task_result.args[0])
+signals.task_enqueued.connect(announce)
+
 with transaction.atomic():
-    transaction.on_commit(partial(echo.enqueue, "rolled back"))
-    echo.enqueue("at once")
+    for number in range(5):
+        echo.enqueue("rolled back")
     transaction.set_rollback(True)
+with transaction.atomic(using="other"):
+    with transaction.atomic():
+        echo.enqueue("rolled back in the other database")
+    transaction.set_rollback(True, using="other")
+with transaction.atomic(using="other"), transaction.atomic():
+    with transaction.atomic():
+        echo.enqueue("rolled back to a savepoint")
+        transaction.set_rollback(True)
+    echo.enqueue("committed")
+    transaction.on_commit(partial(echo.enqueue, "from a hook"))
+    print("before the commit")
+transaction.set_autocommit(False)
 with transaction.atomic():
-    transaction.on_commit(partial(read_event.enqueue, Event.objects.create(content='"committed"').pk))
+    echo.enqueue("manual")
+transaction.commit()
 """)
-    project.wait_for(2)
+    project.worker()
+    project.wait_for(3)
     project.wait_until_finished()
-    assert [it["name"] for it in project.events()] == ["at once", '"committed"']
+    assert sorted(event["name"] for event in project.events()) == ["committed", "from a hook", "manual"]
+    assert announced[0] == "before the commit" and sorted(announced[1:]) == ["committed", "from a hook", "manual"]
+
+
+def test_the_commit_raises_if_its_task_is_not_stored(project):
+    lines = project.shell("""
+from django.db import transaction
+from millrace.queues import RefusedError
+try:
+    with transaction.atomic():
+        echo.enqueue("x" * 2_000_000)
+        print("enqueued")
+except RefusedError:
+    print("refused")
+""")
+    assert lines == ["enqueued", "refused"]
+
+
+def test_a_project_must_name_its_prefix_and_runs_only_its_own_tasks(project):
+    project.shell('echo.enqueue("of the first project")')
+    del project.options["PREFIX"]
+    for command in [["check"], ["millrace_worker"], ["shell", "--command", "from shop.tasks import echo; echo.enqueue(1)"]]:
+        program = project.start(*command)
+        assert program.wait(60) == 1 and "PREFIX is missing" in program.log_tail(), program.log_tail()
+
+    project.options["PREFIX"] = "second."
+    project.shell('echo.enqueue("of the second project")')
+    project.worker()
+    assert [event["name"] for event in project.wait_for(1)] == ["of the second project"]
+    assert unfinished(project.brokers, "tasks.default") == 1
 
 
 @pytest.mark.parametrize("options", [{}, {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}], ids=["default", "persistent"])

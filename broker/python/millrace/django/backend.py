@@ -15,6 +15,7 @@ from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
@@ -56,7 +57,7 @@ class Options:
     CERTIFICATE_FILE: str | None = None
     KEY_FILE: str | None = None
     TIMEOUT: float = 30.0
-    PREFIX: str = "tasks."
+    PREFIX: str = ""
     ATTEMPTS: int | None = None
     RETRY_DELAY: float = 10.0
     CREATE_QUEUES: bool = True
@@ -74,6 +75,11 @@ class Options:
             raise ValueError(f"{unknown[0]!r} is not one of {', '.join(known)}")
         if not options.get("URL"):
             raise ValueError("URL is missing; with `millrace dev` it is http://localhost:8081")
+        if "PREFIX" not in options:
+            raise ValueError(
+                "PREFIX is missing; give each project its own, such as 'shop.', so that no other project runs its tasks. "
+                "If this project has already run without PREFIX, its tasks are under 'tasks.'"
+            )
         if options.get("KEY_FILE") and not options.get("CERTIFICATE_FILE"):
             raise ValueError("KEY_FILE needs CERTIFICATE_FILE")
         parsed: dict[str, Any] = {name: tuple(it) if isinstance(it, list) else it for name, it in options.items()}
@@ -189,7 +195,7 @@ class MillraceBackend(BaseTaskBackend):
         return Schedule(queue.client, queue.topic).cancel(str(result_id))
 
     def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
-        """Returns when the brokers have stored the task. With RESULTS, the task is part of the current transaction instead."""
+        """Returns when the brokers have stored the task. In a transaction, the commit sends the task instead."""
         result = new_result(self, task, args, kwargs)
         record = new_record(result)
 
@@ -201,10 +207,14 @@ class MillraceBackend(BaseTaskBackend):
 
                 outbox.add(self, result, text, planned_time(record))
             else:
-                self.send(task.queue_name, text)
+                _after_commit(partial(self.send, task.queue_name, text))
 
         # The task is stored, so an error of a receiver must not look like a failure to enqueue.
-        signals.task_enqueued.send_robust(type(self), task_result=result)
+        announce = partial(signals.task_enqueued.send_robust, type(self), task_result=result)
+        if self.settings.RESULTS:
+            announce()
+        else:
+            _after_commit(announce)
         return result
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:
@@ -221,6 +231,26 @@ class MillraceBackend(BaseTaskBackend):
         if task is None:
             raise TaskResultDoesNotExist(f"{result_id} belongs to {row.task}, which is not a task of this project")
         return store.to_result(row, task.using(backend=row.backend, queue_name=row.queue, priority=0))
+
+
+def _after_commit(action: Callable[[], object]) -> None:
+    """Runs `action` once all open transactions of this thread are committed. Its exception reaches the caller that commits."""
+    # Without autocommit, the end of `atomic()` commits nothing, and Django may never run a hook.
+    pending = {
+        connection.alias
+        for connection in connections.all(initialized_only=True)
+        if connection.in_atomic_block and connection.commit_on_exit
+    }
+
+    def committed(alias: str) -> None:
+        pending.discard(alias)
+        if not pending:
+            action()
+
+    if not pending:
+        action()
+    for alias in pending:
+        connections[alias].on_commit(partial(committed, alias))
 
 
 def new_result(backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:

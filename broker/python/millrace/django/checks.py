@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from django.apps import apps
-from django.conf import settings
 from django.core import checks
 
 from millrace.django import schedules
@@ -29,9 +28,6 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
             yield checks.Error(f"PREFIX and QUEUES give the invalid topic name {name!r}.", hint, place, "millrace.E001")
     if options.RESULTS and not apps.is_installed("millrace.django.results"):
         yield checks.Error("RESULTS needs 'millrace.django.results' in INSTALLED_APPS.", None, place, "millrace.E002")
-    if not options.RESULTS and any(database.get("ATOMIC_REQUESTS") for database in settings.DATABASES.values()):
-        message = "With ATOMIC_REQUESTS, a task can run before the changes of its request are committed."
-        yield checks.Warning(message, "Set the option RESULTS, which sends tasks after the commit.", place, "millrace.W003")
 
     has_tasks = False
     try:
