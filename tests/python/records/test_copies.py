@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -116,7 +117,7 @@ def test_a_continued_copy_warns_of_another_producer(single: Commands) -> None:
     assert single.run(copy).stderr.count("another producer has written to stock-copy-0") == 1
 
 
-def test_a_continued_copy_warns_of_expired_tombstones(other: Commands) -> None:
+def test_a_copy_does_not_continue_after_tombstones_have_expired(other: Commands) -> None:
     def is_compacted() -> bool:
         other.run("produce users -K =", "kept=1\n")
         return other.lines("consume users --key gone") == []
@@ -129,8 +130,37 @@ def test_a_continued_copy_warns_of_expired_tombstones(other: Commands) -> None:
 
     other.run("produce users -K = --tombstones", "gone=\n")
     until("the tombstone is gone", is_compacted, 60)
-    assert "deleted meanwhile may keep their values" in other.run(copy).stderr
-    assert other.out("consume users-copy --key gone") == "1\n"
+    assert "deleted meanwhile may keep their values" in other.error(copy)
+    assert other.out("consume users-copy --to latest --format %k") == "gone"
+    other.run(f"{copy} --allow-missed-deletions")
+    assert other.out("consume users-copy --key kept --count 1") == "1\n"
+
+
+@pytest.mark.parametrize("command", ["copy", "load"])
+def test_records_that_a_stated_retention_would_delete_at_once_are_refused(single: Commands, other: Commands, command: str) -> None:
+    source, file = f"old-{command}", single.directory / f"old-{command}.jsonl"
+    now_ms = int(time.time() * 1000)
+    # The new records fill more than one batch.
+    records = [{"value": "x" * 1000, "timestamp_ms": now_ms}] * 1500 + [{"value": "old", "timestamp_ms": now_ms - 8 * DAY_MS}]
+    single.run(f"topics create {source}")
+    single.run(f"produce {source} --format json", "\n".join(map(json.dumps, records)))
+    single.run(f"topics save {source} {file}")
+
+    def write(target: str) -> str:
+        return f"topics copy {source} {source}-{target}" if command == "copy" else f"topics load {source}-{target} {file}"
+
+    def count(target: str) -> int:
+        return len(single.lines(f"consume {source}-{target} --to latest"))
+
+    assert "warning" not in single.run(write("default")).stderr
+    single.run(f"topics create {source}-kept {source}-allowed -c retention.ms={7 * DAY_MS}")
+    refusal = single.error(write("kept"))
+    assert "at once" in refusal and (command == "copy" or count("kept") == 0)
+    single.run(suggested(refusal))
+    single.run(write("kept"))
+    single.run(f"{write('allowed')} --allow-expired")
+    assert [count(target) for target in ["default", "kept", "allowed"]] == [len(records)] * 3
+    assert "at once" in other.error(f"topics load {source} {file}"), "the retention of a broker is stated too"
 
 
 @pytest.mark.parametrize("checkpoint", ["current", "released"])

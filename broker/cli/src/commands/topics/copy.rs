@@ -95,6 +95,9 @@ pub(super) struct CopyArgs {
     /// Client setting for the target's cluster; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, requires = "target_bootstrap_server")]
     target_property: Vec<(String, String)>,
+    /// Continue the copy of a compacted topic even if keys that were deleted meanwhile may keep their values
+    #[arg(long)]
+    allow_missed_deletions: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -155,8 +158,12 @@ pub(super) async fn run(
         }
     }
 
-    if let Some(warning) = tombstone_warning(&shape, &writer.checkpoint, &ranges) {
-        screen.warn(warning);
+    if let Some(risk) = missed_deletions(&shape, &writer.checkpoint, &ranges)
+        && !args.allow_missed_deletions
+    {
+        return Err(Failure::new(risk).hint(
+            "for an exact copy, copy to a new topic; to continue anyway, pass --allow-missed-deletions",
+        ));
     }
     if writer.checkpoint.has_gaps {
         screen.warn("the copy lacks records that an earlier run could not read");
@@ -206,7 +213,7 @@ pub(super) async fn run(
 }
 
 /// Compaction removes a tombstone `delete.retention.ms` after it was written at the earliest. The copy then keeps the key's value.
-fn tombstone_warning(shape: &Shape, checkpoint: &Checkpoint, ranges: &Ranges) -> Option<String> {
+fn missed_deletions(shape: &Shape, checkpoint: &Checkpoint, ranges: &Ranges) -> Option<String> {
     let key = "delete.retention.ms";
     let retention_ms: i64 = translate(key, shape.settings.get(key)?).ok()?.parse().ok()?;
     let pause_ms = units::now_ms() - checkpoint.caught_up_ms?;
@@ -217,8 +224,8 @@ fn tombstone_warning(shape: &Shape, checkpoint: &Checkpoint, ranges: &Ranges) ->
 
     (shape.settings.is_compacted() && continues_partition && pause_ms > retention_ms).then(|| {
         format!(
-            "the copy continues after {}, but the source keeps tombstones for only {} (delete.retention.ms), so keys that \
-             were deleted meanwhile may keep their values; for an exact copy, copy to a new topic",
+            "the copy would continue after {}, but the source keeps tombstones for only {} (delete.retention.ms), so keys that \
+             were deleted meanwhile may keep their values",
             units::duration(pause_ms),
             units::duration(retention_ms)
         )

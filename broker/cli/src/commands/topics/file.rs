@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -26,6 +27,8 @@ use crate::commands::session::Session;
 use crate::commands::{completion, payload, units};
 
 const FORMAT: u32 = 1;
+/// As for the brokers' data, other users have no access, and the umask decides about the group.
+const FILE_MODE: u32 = 0o660;
 const LINE_BYTES_MAX: usize = 256 << 20;
 /// A larger number in a file is a mistake, and would create that many partitions.
 const PARTITIONS_MAX: i32 = 100_000;
@@ -93,7 +96,8 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let Source { topic, shape, ranges, filter } = args.source.resolve(session, screen).await?;
     let failed = |error: std::io::Error| Failure::file(path, &error);
     let partial = path.with_added_extension(format!("{:08x}.partial", fastrand::u32(..)));
-    let mut out = BufWriter::new(File::create_new(&partial).map_err(failed)?);
+    let file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&partial);
+    let mut out = BufWriter::new(file.map_err(failed)?);
     let partial = Partial(partial);
     let name = topic.name.to_string();
     let is_compacted = shape.settings.is_compacted();
@@ -151,7 +155,12 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let mut translator = (!args.write.ignore_schemas)
         .then(|| Translator::new(session.admin(), &args.topic, &args.write, screen));
-    let checked = read(path, &bar, translator.as_mut(), async |_, _, _| Ok(())).await;
+    let mut oldest_ms = i64::MAX;
+    let note_time = async |_: i32, _: i64, record: InputRecord| {
+        oldest_ms = record.timestamp_ms.filter(|ms| (0..oldest_ms).contains(ms)).unwrap_or(oldest_ms);
+        Ok(())
+    };
+    let checked = read(path, &bar, translator.as_mut(), note_time).await;
     bar.finish_and_clear();
     let Contents { shape, digest, count, saved_count, warning } = checked?;
     if let Some(warning) = warning {
@@ -165,6 +174,10 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     }
     let mut writer =
         Writer::open(session, &args.topic, (Origin::File(&digest), &shape), &args.write, screen).await?;
+    // An earlier run may have written the oldest record.
+    if !writer.is_continued() {
+        writer.check_age(oldest_ms)?;
+    }
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let write = async |partition: i32, number: i64, record: InputRecord| {
         writer.write(partition, number, &record).await

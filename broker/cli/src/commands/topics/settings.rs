@@ -144,6 +144,16 @@ impl SourceSettings {
     }
 }
 
+/// The age at which a topic with these settings deletes a record, even if it has just arrived.
+pub(super) fn age_limit_ms(target: &[ConfigEntry]) -> Option<i64> {
+    let retention = target.iter().find(|entry| entry.name == "retention.ms")?;
+    // Only Millrace has `retention.queue`, and only its default retention counts from the arrival too.
+    let counts_from_arrival = retention.source == ConfigSource::Default
+        && target.iter().any(|entry| entry.name == "retention.queue");
+    let deletes = value(target, "cleanup.policy")?.contains("delete");
+    retention.value.as_ref()?.parse().ok().filter(|ms| *ms >= 0 && deletes && !counts_from_arrival)
+}
+
 fn keeps_less(key: &str, source: &str, target: &str) -> bool {
     if key == "cleanup.policy" {
         return target.split(',').any(|policy| !source.contains(policy.trim()));

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::checkpoint::{Checkpoint, CheckpointFile, Progress};
 use super::schemas::Part;
-use super::settings::SourceSettings;
+use super::settings::{SourceSettings, age_limit_ms};
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
 use crate::commands::produce::Codec;
@@ -40,6 +40,9 @@ pub(super) struct WriteArgs {
     /// Add the records to a topic that already has others
     #[arg(long)]
     pub(super) append: bool,
+    /// Also write records that are older than the target's retention.ms, which the broker may delete at once
+    #[arg(long)]
+    allow_expired: bool,
     /// Keep the schema ids in the records, whatever they mean in the target's registry
     #[arg(long)]
     pub(super) ignore_schemas: bool,
@@ -124,8 +127,9 @@ pub(super) struct Writer {
     batches: BTreeMap<i32, (BatchBuilder, i64)>,
     buffered_bytes: usize,
     written: i64,
-    /// The target deletes records that are older. `None` after the warning.
-    expired_before_ms: Option<i64>,
+    /// Older records are refused, because the target would delete them at once.
+    age_limit_ms: Option<i64>,
+    started_ms: i64,
     has_warned_of_order: bool,
     target_option: String,
     warn: Box<dyn Fn(&str)>,
@@ -196,8 +200,6 @@ impl Writer {
                 progress.target_offset = progress.target_offset.max(log.end);
             }
         }
-        let retention_ms = value(&settings, "retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-        let deletes = value(&settings, "cleanup.policy").is_some_and(|policy| policy.contains("delete"));
         Ok(Self {
             admin,
             topic,
@@ -211,7 +213,8 @@ impl Writer {
             written: 0,
             has_warned_of_order: false,
             target_option: args.target_option.clone(),
-            expired_before_ms: retention_ms.filter(|ms| deletes && *ms >= 0).map(|ms| units::now_ms() - ms),
+            age_limit_ms: age_limit_ms(&settings).filter(|_| !args.allow_expired),
+            started_ms: units::now_ms(),
             warn: Box::new(screen.background_warnings()),
         })
     }
@@ -227,6 +230,22 @@ impl Writer {
 
     fn progress(&mut self, partition: i32) -> &mut Progress {
         self.checkpoint.partitions.entry(partition).or_default()
+    }
+
+    /// Refuses a record with this timestamp if the target's retention has already passed for it.
+    pub(super) fn check_age(&self, timestamp_ms: i64) -> Result<(), Failure> {
+        let is_expired = |limit_ms: &i64| (0..self.started_ms - limit_ms).contains(&timestamp_ms);
+        let Some(limit_ms) = self.age_limit_ms.filter(is_expired) else { return Ok(()) };
+        let (topic, target_option) = (&self.topic.name, &self.target_option);
+        let message = format!(
+            "'{topic}' keeps records for {} (retention.ms), so it would delete the record of {} at once",
+            units::duration(limit_ms),
+            units::local_time(timestamp_ms)
+        );
+        Err(Failure::new(message).hint(format!(
+            "to keep such records, run `millrace config set topic {topic} retention.ms=-1{target_option}` and repeat this \
+             command; to write them anyway, pass --allow-expired"
+        )))
     }
 
     /// Adds the record at `position` of the source, unless an earlier run has written it.
@@ -248,13 +267,7 @@ impl Writer {
         };
         let (bytes, timestamp_ms) =
             (record_bytes(&record), record.timestamp_ms.unwrap_or_else(units::now_ms));
-        if self.expired_before_ms.take_if(|before| (0..*before).contains(&timestamp_ms)).is_some() {
-            let (topic, target_option) = (&self.topic.name, &self.target_option);
-            (self.warn)(&format!(
-                "some records are older than retention.ms of '{topic}', so the broker may delete them within minutes; \
-                 to keep them, run `millrace config set topic {topic} retention.ms=-1{target_option}`"
-            ));
-        }
+        self.check_age(timestamp_ms)?;
         if !self.has_warned_of_order && record.key.is_some() && self.progress(partition).has_other_producer {
             self.has_warned_of_order = true;
             (self.warn)(&format!(
