@@ -169,11 +169,20 @@ impl LineReader {
     }
 }
 
+/// Whether the first line of a file is UTF-16: it has the byte order mark, or each of its letters has a zero byte.
+pub(super) fn is_utf_16(line: &[u8]) -> bool {
+    let (units, _) = line.as_chunks::<2>();
+    let is_ascii =
+        |unit: fn([u8; 2]) -> u16| units.iter().all(|bytes| matches!(unit(*bytes), 9 | 13 | 32..127));
+    matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+        || units.len() >= 2 && (is_ascii(u16::from_le_bytes) || is_ascii(u16::from_be_bytes))
+}
+
 /// What an editor has added to the first line of a file. Records are bytes, so it is not removed.
 fn warning(line: &[u8], has_line_feed: bool) -> Option<&'static str> {
     if line.starts_with(BYTE_ORDER_MARK) {
         Some("the byte order mark becomes part of the first record; save the file as UTF-8 without BOM")
-    } else if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+    } else if is_utf_16(line) {
         Some("the input looks like UTF-16, which is not converted; save the file as UTF-8 without BOM")
     } else if !has_line_feed && line.trim_ascii_end().contains(&b'\r') {
         Some("carriage returns do not end lines, so the input is one record; save the file with LF or CRLF")

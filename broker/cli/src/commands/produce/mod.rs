@@ -22,7 +22,7 @@ use super::session::{Session, warn_of_disk_errors};
 use super::value_name;
 use crate::io::STOP_TIMEOUT;
 use delivery::DeliveryStats;
-use input::{Framing, InputLine, line_bytes_max, read_lines};
+use input::{Framing, InputLine, is_utf_16, line_bytes_max, read_lines};
 use record::RecordParser;
 
 /// How much longer than `delivery.timeout.ms` a producer may take to close, so that records that fail report
@@ -43,6 +43,9 @@ pub struct ProduceArgs {
     /// Input format
     #[arg(long, value_enum, default_value = "lines")]
     format: InputFormat,
+    /// Send the bytes of the lines even if they look like UTF-16
+    #[arg(long)]
+    raw: bool,
     /// Key for all records
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -248,7 +251,12 @@ async fn send_lines(
     let (mut has_seconds, mut has_doubtful_value, mut has_schema_id) = (false, false, false);
     while let Some(line) = lines.recv().await {
         let InputLine { location, bytes, bytes_read, warning, .. } = line?;
-        if let Some(warning) = warning {
+        if let Some(warning) = warning.filter(|_| !args.raw) {
+            // Its line ends have two bytes, so each record would get a part of one.
+            if is_utf_16(&bytes) {
+                return Err(Failure::new(format!("{location}: {warning}"))
+                    .hint("to send these bytes anyway, pass --raw, or --format whole for one record"));
+            }
             screen.warn(format!("{location}: {warning}"));
         }
         // Without a separator, an empty line is a record with an empty value.
