@@ -47,6 +47,15 @@ pub(crate) async fn describe(client: &Client, filter: &AclFilter) -> Result<Vec<
     Ok(response.resources.iter().flat_map(Acl::described).collect())
 }
 
+/// All ACLs; none if the cluster has no authorizer.
+pub(crate) async fn all(client: &Client) -> Result<Vec<Acl>, Failure> {
+    let response = client.send(Target::Any, DescribeAclsRequest::from(&AclFilter::ANY)).await?;
+    if response.error_code != ErrorCode::SECURITY_DISABLED {
+        check(ApiKey::DescribeAcls, response.error_code, response.error_message)?;
+    }
+    Ok(response.resources.iter().flat_map(Acl::described).collect())
+}
+
 /// Creates ACLs in one request, so that they take effect together.
 pub(crate) async fn create(client: &Client, acls: &[Acl]) -> Result<(), Failure> {
     let request = CreateAclsRequest { creations: acls.iter().map(Into::into).collect() };

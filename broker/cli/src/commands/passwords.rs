@@ -18,6 +18,7 @@ use super::scheduled::warn_of_periodic_jobs;
 use super::screen::Screen;
 use super::session::{Session, wait_until};
 use super::table::{Cell, Table, left};
+use super::{permissions, units};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CreateArgs {
@@ -42,6 +43,9 @@ pub(super) struct CreateArgs {
 pub(super) struct DeleteArgs {
     /// Name of the user
     name: String,
+    /// Keep its ACLs, which then apply to any later login with this name
+    #[arg(long)]
+    keep_acls: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -162,22 +166,39 @@ pub(super) async fn delete(
     args: DeleteArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let (DeleteArgs { name, yes }, users) = (args, users(session).await?);
+    let (DeleteArgs { name, keep_acls, yes }, users) = (args, users(session).await?);
     let Some(user) = users.iter().find(|user| user.name == name) else {
         let names = users.iter().map(|user| user.name.as_str());
         return Err(Failure::new(format!("user {name} does not exist")).suggest(&name, names));
     };
-    screen.confirm(&format!("Delete user {name}?"), yes)?;
+    let acl_count = if keep_acls { 0 } else { permissions::count_removable(session, &name, screen).await? };
+    // Either deletion can take away the access that the other one needs.
+    if acl_count > 0 && ScramHash::ALL.into_iter().any(|hash| session.logs_in_with(&name, hash)) {
+        return Err(Failure::new(format!(
+            "user {name} cannot delete both its own password and its own ACLs"
+        ))
+        .hint("log in as another user, or pass --keep-acls"));
+    }
+    let subject = match acl_count {
+        0 => format!("user {name}"),
+        count => format!("user {name} and its {}", units::plural(count as i64, "ACL")),
+    };
+    screen.confirm(&format!("Delete {subject}?"), yes)?;
+
     let mut hashes = Vec::from_iter(user.mechanisms.iter().filter_map(|name| ScramHash::from_name(name)));
     hashes.sort_by_key(|hash| session.logs_in_with(&name, *hash));
     for hash in hashes {
         session.admin().delete_password(&name, hash).await?;
     }
     wait_until_visible(session, &name, 0).await;
+    // After the password, so that no connection outlasts an ACL that denies.
+    if acl_count > 0 {
+        permissions::remove_all(session, &name).await?;
+    }
     if screen.is_json() {
         screen.json(user);
     } else {
-        screen.line(format!("Deleted user {name}. Its ACLs remain."));
+        screen.line(format!("Deleted {subject}."));
     }
     warn_of_periodic_jobs(session, &name, screen).await;
     Ok(())

@@ -1,4 +1,4 @@
-//! `millrace users grant` and `millrace users explain`.
+//! `millrace users grant` and `millrace users explain`, and the ACLs that `millrace users delete` removes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -137,6 +137,60 @@ pub(super) async fn grant(
         )
     });
     Ok(())
+}
+
+/// The number of a user's ACLs. Fails if their removal would open a resource to everyone.
+pub(super) async fn count_removable(
+    session: &Session,
+    user: &str,
+    screen: &mut Screen<'_>,
+) -> Result<usize, Failure> {
+    let principal = format!("User:{user}");
+    let (own, others): (Vec<_>, Vec<_>) =
+        acls::all(session.client()).await?.into_iter().partition(|acl| acl.principal == principal);
+    let Some(last) = own.iter().find(|acl| !others.iter().any(|other| includes(other, acl))) else {
+        return Ok(own.len());
+    };
+
+    let risk = format!("only {user} has ACLs for {}:{}:{}", last.kind, last.pattern, last.name);
+    let (anyone, resource) = (
+        Requester { principal: String::new(), host: WILDCARD.to_owned() },
+        Resource { kind: last.kind, name: &last.name },
+    );
+    match read_authorizer(session).await? {
+        Some(authorizer)
+            if authorizer.decide(&AclsImage::default(), &anyone, last.operation, resource).allows() =>
+        {
+            return Err(Failure::new(format!(
+                "{risk}, so allow.everyone.if.no.acl.found would open that to everyone"
+            ))
+            .hint("pass --keep-acls, or first give another user an ACL for it"));
+        }
+        Some(_) => {}
+        None => screen.warn(format!(
+            "{risk}, which opens to everyone if the brokers set allow.everyone.if.no.acl.found"
+        )),
+    }
+    Ok(own.len())
+}
+
+/// Whether `outer` is about all resources of `inner`.
+fn includes(outer: &Acl, inner: &Acl) -> bool {
+    let is_one_name = outer.pattern == PatternType::LITERAL && outer.name != WILDCARD;
+    outer.kind == inner.kind
+        && outer.covers(&inner.name)
+        && !(is_one_name && inner.pattern == PatternType::PREFIXED)
+}
+
+pub(super) async fn remove_all(session: &Session, user: &str) -> Result<(), Failure> {
+    let filter = AclFilter { principal: Some(format!("User:{user}")), ..AclFilter::ANY };
+    acls::delete(session.client(), &[filter]).await.map_err(|failure| {
+        Failure::new(format!(
+            "the password of {user} is deleted, but its ACLs may remain: {}",
+            failure.message
+        ))
+        .hint("create the user again, and repeat this command")
+    })
 }
 
 /// Decides as the broker does, with its ACLs and settings.

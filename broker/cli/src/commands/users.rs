@@ -20,7 +20,7 @@ enum Action {
     /// Create a user with a password, for SCRAM and PLAIN
     #[command(after_help = examples!["millrace users create billing", "millrace users create billing --replace", "millrace users create billing --replace --keep-connections --password-file -"])]
     Create(passwords::CreateArgs),
-    /// Delete the password of a user, and close its connections
+    /// Delete the password and the ACLs of a user, and close its connections
     #[command(after_help = examples!["millrace users delete billing"])]
     Delete(passwords::DeleteArgs),
     /// List the users that have a password

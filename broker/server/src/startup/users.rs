@@ -66,7 +66,7 @@ pub(super) async fn follow_variables(services: &Services) -> anyhow::Result<()> 
     if let Some(kept) = names(&changes, &[Action::Keep]) {
         warn!(
             "ignoring the password of {kept} in {VARIABLES}: the cluster has another one that these variables have not \
-             set; to use theirs, run millrace users delete and restart the broker"
+             set; to use theirs, run millrace users delete --keep-acls and restart the broker"
         );
     }
     if let Some(users) = names(&changes, &[Action::Report]) {
