@@ -45,7 +45,9 @@ pub struct Io {
     pub uses_log: bool,
     /// Standard output is a pipe.
     pub(crate) is_pipe: bool,
-    /// Records in standard output count as consumed, whether or not they are read.
+    /// The number of bytes that were printed to standard output.
+    pub(crate) printed_bytes: u64,
+    /// Records in standard output count as consumed, whether or not its reader processes them.
     pub(crate) has_consumed_records: bool,
     /// Dropped when the command has ended.
     running: Arc<()>,
@@ -78,6 +80,7 @@ impl Io {
             uses_log: false,
             is_pipe: fstat(std::io::stdout())
                 .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo),
+            printed_bytes: 0,
             has_consumed_records: false,
             running: Arc::default(),
         }
@@ -97,6 +100,7 @@ impl Io {
             takes_signals: false,
             uses_log: false,
             is_pipe: false,
+            printed_bytes: 0,
             has_consumed_records: false,
             running: Arc::default(),
         };
@@ -112,6 +116,7 @@ impl Io {
     pub fn print(&mut self, text: impl AsRef<[u8]>) {
         if self.error.is_none() {
             self.error = self.out.write_all(text.as_ref()).err();
+            self.printed_bytes += text.as_ref().len() as u64;
         }
     }
 

@@ -19,15 +19,15 @@ def test_the_last_ten_are_records_and_not_offsets(cluster: Commands) -> None:
     cluster.client("single-transactions", "tail", *["commit"] * 12, "abort", "abort")
     nothing = cluster.run("consume tail -e")
     assert nothing.stdout == "" and "--from-beginning" in nothing.stderr
-    assert values("--from -3") == [11, 12, 13]
-    assert values("--from -3 --isolation read-committed") == [9, 10, 11]
-    assert values("--from -5 --to -2") == [9, 10, 11]
+    assert values("--from -3 --isolation read-uncommitted") == [11, 12, 13]
+    assert values("--from -3") == [9, 10, 11]
+    assert values("--from -5 --to -2") == [7, 8, 9]
     cluster.run("groups reset tail-readers --topic tail --to -10 --yes")
     [change, _] = json.loads(cluster.out("groups reset tail-readers --to latest --dry-run -o json"))
-    assert values(f"--from {change['from']} --isolation read-committed") == list(range(2, 12))
+    assert values(f"--from {change['from']}") == list(range(2, 12))
     assert "has no records before" in cluster.run("topics trim tail --before -13 --yes").stderr
     assert "transaction markers" in cluster.run("topics trim tail --before -10 --yes").stderr
-    assert values("--from-beginning --isolation read-committed") == list(range(2, 12))
+    assert values("--from-beginning") == list(range(2, 12))
 
 
 @pytest.mark.long

@@ -74,8 +74,6 @@ def test_only_committed_records_are_copied_and_the_rest_follows(cluster):
     done = cluster.run("topics copy paid paid-copy")
     assert done.stdout == "copied 3000 records to paid-copy\n"
     assert "from offset 6004 on are left out, because a transaction is open" in done.stderr
-    assert len(cluster.lines("consume paid --key abort")) == 3000
-    assert cluster.lines("consume paid --key abort --isolation read-committed") == []
     cluster.run("transactions abort paid:0 --yes")
     until("the transaction has ended", lambda: json.loads(cluster.out("transactions open paid -o json")) == [])
     assert cluster.out("topics copy paid paid-copy") == "copied 1 more record to paid-copy\n"

@@ -181,6 +181,11 @@ def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixtur
     records.filter(has_text="cancelled").filter(has_text="aborted").wait_for()
     assert records.filter(has_text="paid").locator(".pill").count() == 0
     assert [records.filter(has_text=f"{kind} marker").count() for kind in ["commit", "abort"]] == [1, 1]
+    page.get_by_label("Text anywhere").fill("d")
+    page.get_by_label("Text anywhere").press("Enter")
+    page.get_by_text("A transaction is open at offset 4.").wait_for()
+    page.get_by_text("Searched 4 offsets.").wait_for()
+    assert records.count() == records.filter(has_text="paid").count() == 1, "a search finds only committed records"
     page.get_by_role("link", name="Partitions").click()
     page.get_by_role("table", name="Open transactions").get_by_text(HOSTILE).wait_for()
     assert page.locator("img").count() == 0, "names are shown as text"

@@ -102,6 +102,44 @@ fn a_reader_that_leaves_finished_records_in_the_pipe_causes_a_warning() {
 }
 
 #[test]
+fn a_group_commits_only_the_records_that_the_reader_has_taken() {
+    each_consumer(1, |broker, _, _| {
+        let line_bytes = job(0).len() + 1;
+        for (taken_bytes, signal) in
+            [(0, None), (line_bytes * 7 + 50, None), (line_bytes * 9, Some(Signal::TERM))]
+        {
+            let group = format!("taken-{taken_bytes}");
+            // All of these records fit into the pipe.
+            run(broker, &group, "millrace groups reset $G --topic jobs --to -100 --yes");
+            let mut command = shell(broker, &group, "exec millrace consume jobs --group $G --until-end");
+            let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+            let mut pipe = child.stdout.take().unwrap();
+            until("the records are in the pipe", || {
+                (rustix::io::ioctl_fionread(&pipe).unwrap() == 100 * line_bytes as u64).then_some(())
+            });
+            pipe.read_exact(&mut vec![0; taken_bytes]).unwrap();
+            match signal {
+                Some(signal) => kill_process(Pid::from_child(&child), signal).unwrap(),
+                None => drop(pipe),
+            }
+            assert_eq!(child.wait().unwrap().code(), Some(signal.map_or(0, |_| 143)));
+            assert_eq!(finished(broker, &group), RECORDS - 100 + taken_bytes / line_bytes);
+        }
+    });
+}
+
+#[test]
+fn a_slow_reader_gets_each_record_of_a_group_once() {
+    each_consumer(1, |broker, _, _| {
+        let script = "millrace groups reset $G --topic jobs --to -16 --yes >&2 &&
+                      timeout 60 millrace consume jobs --group $G --until-end -X max.poll.interval.ms=5000 |
+                      while read -r line; do echo $line; sleep 0.5; done";
+        let expected: String = (RECORDS - 16..RECORDS).map(|number| job(number) + "\n").collect();
+        assert_eq!((run(broker, "slow", script), finished(broker, "slow")), (expected, RECORDS));
+    });
+}
+
+#[test]
 fn an_output_that_cannot_be_written_is_an_error_and_finishes_nothing() {
     each_consumer(CONSUMERS.len(), |broker, group, consumer| {
         let (full, read_only) = (File::create("/dev/full").unwrap(), File::open("/dev/null").unwrap());

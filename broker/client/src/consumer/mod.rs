@@ -246,6 +246,11 @@ impl Consumer {
         Ok(batches.unwrap_or_default())
     }
 
+    /// Starts `max.poll.interval.ms` again, for an application that makes progress with the records of its last poll.
+    pub fn report_progress(&self) {
+        let _poll = self.group.as_ref().map(|group| group.poll_tracker.start_poll());
+    }
+
     async fn poll_with<T>(
         &mut self,
         timeout: Duration,

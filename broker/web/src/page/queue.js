@@ -62,7 +62,7 @@ async function exampleList(topic, cause, key) {
   const records = examples.get(element) ?? [];
   if (records.length === 0) {
     for (const [partition, offset] of cause.examples) {
-      records.push(...(await get("api/search", { topics: topic, partition, from_offset: offset, to_offset: offset + 1 })).records);
+      records.push(...(await get("api/search", { topics: topic, partition, from_offset: offset, to_offset: offset + 1, isolation: "read_uncommitted" })).records);
     }
     if (records.length === cause.examples.length) examples.set(element, records);
   }

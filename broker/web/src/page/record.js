@@ -20,7 +20,7 @@ const known = new WeakMap();
  * @param {boolean} raw
  */
 async function read({ topic, partition, offset }, raw) {
-  const scan = new NewestFirst({ topics: topic, partition, from_offset: offset, to_offset: offset + 1, whole: true, raw });
+  const scan = new NewestFirst({ topics: topic, partition, from_offset: offset, to_offset: offset + 1, isolation: "read_uncommitted", whole: true, raw });
   await scan.step();
   if (scan.problems.length > 0) throw new Refusal(`The record cannot be read: ${scan.problems[0].reason}`, 503);
   return scan.records.find((record) => record.topic === topic);
@@ -43,6 +43,6 @@ export async function recordView(address, status) {
     heading([viewLink("Topics", { topics: "" }), " / ", link("topic", topic)], `Partition ${partition}, offset ${offset}`, controls),
     h("p", { class: "muted" }, record && `${time(record.timestamp_ms) ?? "No timestamp"} · `, neighbours),
     record ? h("div", { class: "whole" }, isRaw && !record.marker ? rawDetails(record) : recordDetails(record)) : empty("There is no such record. It has not been written yet, or it was deleted or compacted."),
-    commandLine("The same in a terminal", command(status, "consume", [`${topic}:${partition}`], { from: offset, to: offset + 1, verbose: true })),
+    commandLine("The same in a terminal", command(status, "consume", [`${topic}:${partition}`], { from: offset, to: offset + 1, isolation: record?.aborted || record?.unstable ? "read-uncommitted" : "", verbose: true })),
   ];
 }

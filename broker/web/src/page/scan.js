@@ -33,6 +33,8 @@ class Scan {
   problems = [];
   /** @type {string[]} */
   denied = [];
+  /** @type {{topic: string, partition: number, offset: number}[]} */
+  openTransactions = [];
   /** @type {number | undefined} */
   partitions;
   searched = 0;
@@ -55,6 +57,7 @@ export class OldestFirst extends Scan {
     const step = await get("api/search", { ...this.query, next: this.#next }, TIMEOUT_MS);
     this.records.push(...step.records);
     this.problems.push(...step.problems);
+    this.openTransactions.push(...step.open_transactions);
     this.searched += step.searched;
     this.characters += JSON.stringify(step.records).length;
     this.#next = step.next;
@@ -132,8 +135,8 @@ export class NewestFirst extends Scan {
   }
 
   async #list() {
-    const { ranges, partitions, problems, denied_topics: denied } = await get("api/search/ranges", this.query, TIMEOUT_MS);
-    Object.assign(this, { partitions, problems, denied });
+    const { ranges, partitions, problems, denied_topics: denied, open_transactions: openTransactions } = await get("api/search/ranges", this.query, TIMEOUT_MS);
+    Object.assign(this, { partitions, problems, denied, openTransactions });
     this.unlisted = new Set(this.problems.map(({ topic, partition }) => `${topic}:${partition}`));
     for (const [topic, partition, start, end, topicId] of ranges) {
       const key = `${topicId}:${partition}`;

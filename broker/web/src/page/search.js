@@ -51,7 +51,9 @@ function resultsFor(address) {
 
   closeSearch();
   const [pattern, topic, order, contains, field, key, header, partition, from, to] = values;
-  const query = { topics: pattern.trim() || topic, contains, field, key, header, partition, from: from.trim(), to: to.trim() };
+  // Without a condition, the rows show the log as it is, with labels for transactions.
+  const isolation = contains || field || key || header ? "" : "read_uncommitted";
+  const query = { topics: pattern.trim() || topic, contains, field, key, header, partition, isolation, from: from.trim(), to: to.trim() };
   current = { key: JSON.stringify(values), results: new Results(query, order === "oldest", () => {}) };
   current.results.run();
   return current.results;
@@ -82,11 +84,11 @@ function form(address) {
 
 /** @type {(results: Results, address: URLSearchParams) => string} */
 function progress({ scan, isRunning, isPaused }, address) {
-  const { searched, remaining, isDone, problems } = scan;
+  const { searched, remaining, isDone, problems, openTransactions } = scan;
   const part = `${count(searched)} of about ${plural(searched + remaining, "offset")}.`;
   if (isRunning) return scan.partitions === undefined ? "Searching…" : `Searching: ${part}`;
   if (isLive(address)) return isPaused ? "Paused while you read." : "New records appear at the top.";
-  return isDone ? `Searched ${problems.length === 0 ? "all " : ""}${plural(searched, "offset")}.` : `Stopped after ${part}`;
+  return isDone ? `Searched ${problems.length + openTransactions.length === 0 ? "all " : ""}${plural(searched, "offset")}.` : `Stopped after ${part}`;
 }
 
 /** @type {(records: import("./records.js").TopicRecord[], chosen: string[]) => Element} */
@@ -144,6 +146,7 @@ function toolbar(results, address, columns) {
  */
 function warnings({ doubts, scan, round, hasGaps, isAtLimit, skip }) {
   const gaps = [...new Set([...scan.problems, ...(round?.problems ?? [])].map(({ topic, partition, reason }) => `${topic}-${partition} was not searched to its end: ${reason}`))];
+  for (const { topic, partition, offset } of (round ?? scan).openTransactions) gaps.push(`${topic}-${partition} was not searched to its end: A transaction is open at offset ${offset}.`);
   return [
     ...(doubts ?? []),
     (round ?? scan).partitions === 0 && `No topic${thatYouMay("read")} has this name and partition. In a pattern, * means any text.`,

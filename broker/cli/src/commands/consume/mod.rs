@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use millrace_client::{Consumer, ConsumerConfig, ConsumerRecord, TopicPartition};
+use millrace_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, TopicPartition};
 
 use super::codecs::{Decoding, RecordDecoder, with_json};
 use super::completion;
@@ -19,13 +19,15 @@ use super::failure::Failure;
 use super::holds::describe_holds;
 use super::position::{Position, Selection, partition_numbers, selected_partitions};
 use super::screen::Screen;
-use super::search::{FilterArgs, expand_patterns, ranges, warn_of_missing_offsets};
+use super::search::{
+    FilterArgs, expand_patterns, ranges, warn_of_missing_offsets, warn_of_open_transactions,
+};
 use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
 use format::{Printer, Template};
-use handover::write_out;
+use handover::{PipeReader, write_out};
 
 /// Poll timeout: how often the stop condition is checked.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
@@ -85,7 +87,7 @@ pub struct ConsumeArgs {
     /// Like --decode, with decimals and times as people write them [default: on a terminal, without --format and --output json]
     #[arg(long)]
     readable: bool,
-    /// Isolation level [default: the property isolation.level, or read-uncommitted]
+    /// Isolation level [default: the property isolation.level, or read-committed]
     #[arg(long, value_enum)]
     isolation: Option<Isolation>,
     #[command(flatten)]
@@ -141,17 +143,16 @@ pub(super) async fn run(
     if let Some(group) = &args.queue {
         return queue::run(session, group, &args, screen).await;
     }
-    let config =
-        ConsumerConfig::from_properties(without_topic_creation(session.properties(&settings(&args)?)))?;
-    let mut consumer = Consumer::new(config).await?;
-    set_positions(session, &args, &mut consumer, screen).await?;
+    let config = config(session, &args)?;
+    let mut consumer = Consumer::new(config.clone()).await?;
+    set_positions(session, &args, config.fetch.isolation, &mut consumer, screen).await?;
     let starts_at_end = args.from.is_none() && args.group.is_none();
     if starts_at_end && args.until_end {
         screen.note("--until-end alone starts at the end too; add --from-beginning for all records, or --from -10 for the last ten");
     } else if starts_at_end && screen.io().is_interactive {
         screen.note("waiting for new records; use --from-beginning to include existing records");
     }
-    let printed = print_records(session, &mut consumer, &args, screen).await;
+    let printed = print_records(session, &mut consumer, &config, &args, screen).await;
     let is_interrupted = printed.as_ref().is_err_and(|failure| failure.message.is_empty());
     let close_timeout = if is_interrupted { STOP_TIMEOUT } else { CLOSE_TIMEOUT };
     let closed = consumer.close(close_timeout).await.map_err(|error| match &args.group {
@@ -172,7 +173,7 @@ fn without_topic_creation(mut properties: Properties) -> Properties {
     properties
 }
 
-fn settings(args: &ConsumeArgs) -> Result<Vec<(&'static str, String)>, Failure> {
+fn config(session: &Session, args: &ConsumeArgs) -> Result<ConsumerConfig, Failure> {
     let reset = if args.from == Some(Position::Earliest) { "earliest" } else { "latest" };
     // Only options that are given replace the user's properties.
     let mut settings = Vec::from_iter(args.from.is_some().then(|| ("auto.offset.reset", reset.to_owned())));
@@ -191,13 +192,16 @@ fn settings(args: &ConsumeArgs) -> Result<Vec<(&'static str, String)>, Failure> 
         }
         settings.push(("group.id", group.clone()));
     }
-    Ok(settings)
+    let mut properties = without_topic_creation(session.properties(&settings));
+    properties.entry("isolation.level".to_owned()).or_insert_with(|| "read_committed".to_owned());
+    Ok(ConsumerConfig::from_properties(properties)?)
 }
 
 /// Subscribes as a group member, or assigns partitions and seeks.
 async fn set_positions(
     session: &Session,
     args: &ConsumeArgs,
+    isolation: IsolationLevel,
     consumer: &mut Consumer,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
@@ -218,8 +222,6 @@ async fn set_positions(
         warn_of_missing_offsets(&starts, (from, Position::Latest), screen);
     }
     if let Some(last @ Position::Last(_)) = args.from {
-        let isolation =
-            ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
         let with_leaders = Vec::from_iter(offsets.keys().cloned());
         match ranges(session, &with_leaders, (last, Position::Latest), isolation).await {
             Ok(tails) => offsets.extend(tails.into_iter().map(|(partition, tail)| (partition, tail.start))),
@@ -236,6 +238,7 @@ async fn set_positions(
 async fn print_records(
     session: &Session,
     consumer: &mut Consumer,
+    config: &ConsumerConfig,
     args: &ConsumeArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
@@ -244,21 +247,35 @@ async fn print_records(
     let mut signals = screen.io().signals();
     let mut remaining = args.count.unwrap_or(usize::MAX);
     let mut ends = BTreeMap::new();
+    let commits = config.group.is_some() && config.offsets.auto_commit;
+    let mut reader = (commits && screen.io().is_pipe).then(|| PipeReader::new(args.count.is_some()));
     while remaining > 0 && !screen.io().is_broken() {
         if args.until_end && has_reached_end(consumer, &mut ends).await? {
+            if config.fetch.isolation == IsolationLevel::ReadCommitted {
+                let ranges = ends.into_iter().map(|(partition, end)| (partition, end..end)).collect();
+                // All records are printed, so a failure costs only the warning.
+                let _warned = warn_of_open_transactions(session, &ranges, "are left out", screen).await;
+            }
             break;
         }
         let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
         if let Some(decoder) = &mut decoder {
             decoder.load(&records).await;
         }
+        let mut bounds = vec![screen.io().printed_bytes];
         let print = |record: &ConsumerRecord, screen: &mut Screen<'_>| {
             let decoded = decoder.as_mut().map(|it| with_json(record, it.decode(record, screen)));
             printer.print(decoded.as_ref().unwrap_or(record), None, screen);
+            bounds.push(screen.io().printed_bytes);
             Ok(())
         };
         let written = write_out(consumer, &records, screen, print)?;
-        screen.io().has_consumed_records |= args.group.is_some() && written > 0;
+        screen.io().has_consumed_records |= commits && written > 0;
+        if let Some(reader) = &mut reader
+            && !reader.wait(consumer, (&records[..written], &bounds), &mut signals, screen).await?
+        {
+            break;
+        }
         remaining -= written;
     }
     Ok(())

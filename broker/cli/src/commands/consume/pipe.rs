@@ -10,6 +10,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::fstat;
 use tokio::time::{Instant, sleep};
 
+/// A program can run `consume --count N`, and read the output only after the command has ended. So with `--count`, the first
+/// record waits only this long for such a reader.
+pub(super) const FIRST_READ_MAX: Duration = Duration::from_secs(2);
 /// The kernel has no event for an empty pipe.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// How many programs, such as `sh` or `timeout`, can be between this process and the one that has created the pipe.
@@ -42,21 +45,35 @@ pub(super) async fn drain(timeout: Duration) -> Drain {
     }
 }
 
+/// The bytes in the pipe. Only Linux also tells them after the reader has left.
+pub(super) fn unread_bytes() -> Option<u64> {
+    if cfg!(target_os = "macos") {
+        size_on_macos().filter(|_| !is_closed())
+    } else {
+        rustix::io::ioctl_fionread(stdout()).ok()
+    }
+}
+
 /// `None` while bytes wait for the reader.
 fn outcome_on_linux() -> Option<Drain> {
     // Checks for a closed pipe first, because a reader such as `head` reads its line and then exits.
     let was_closed = is_closed();
-    if rustix::io::ioctl_fionread(stdout()).unwrap_or(0) == 0 {
+    if unread_bytes().unwrap_or(0) == 0 {
         return Some(Drain::Read);
     }
     was_closed.then_some(Drain::Closed)
 }
 
-/// `None` while bytes wait for the reader. On macOS, `FIONREAD` is always 0 at the writing end, but the size of an unnamed pipe
-/// counts these bytes (`pipe_ioctl` and `pipe_stat` in XNU's `sys_pipe.c`).
-fn outcome_on_macos() -> Option<Drain> {
+/// On macOS, `FIONREAD` is always 0 at the writing end, but the size of an unnamed pipe counts its bytes (`pipe_ioctl` and
+/// `pipe_stat` in XNU's `sys_pipe.c`).
+fn size_on_macos() -> Option<u64> {
     // Only a named pipe has links.
-    let unread_bytes = fstat(stdout()).ok().filter(|stat| stat.st_nlink == 0).map(|stat| stat.st_size);
+    fstat(stdout()).ok().filter(|stat| stat.st_nlink == 0)?.st_size.try_into().ok()
+}
+
+/// `None` while bytes wait for the reader.
+fn outcome_on_macos() -> Option<Drain> {
+    let unread_bytes = size_on_macos();
     // Checks for a closed pipe after reading the size, because the size also becomes 0 if the reader exits without reading.
     if is_closed() {
         return Some(Drain::Closed);

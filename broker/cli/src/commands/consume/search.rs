@@ -1,9 +1,9 @@
 //! `millrace consume` with a filter or an end: prints the records that match, and says how many it has read.
 
-use millrace_client::{ConsumerConfig, IsolationLevel};
+use millrace_client::IsolationLevel;
 
 use super::format::Printer;
-use super::{ConsumeArgs, settings};
+use super::{ConsumeArgs, config};
 use crate::commands::codecs::with_json;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, selected_partitions};
@@ -24,7 +24,7 @@ pub(super) async fn run(
     }
     let (from, to) = (args.from.unwrap_or(Position::Earliest), args.to.unwrap_or(Position::Latest));
     let filter = args.filter.filter(from, to, screen)?;
-    let isolation = ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
+    let isolation = config(session, args)?.fetch.isolation;
     let partitions = selected_partitions(session, &args.topics).await?;
     let mut ranges = ranges(session, &partitions, (from, to), isolation).await?;
     warn_of_missing_offsets(&ranges, (from, to), screen);

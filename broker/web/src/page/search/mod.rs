@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_client::search::{Condition, Filter, is_pattern, topic_matches};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::ClusterImage;
-use millrace_partitions::Failure;
+use millrace_partitions::{Failure, FetchIsolation};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{Batch, RecordRef};
 use millrace_runtime::blocking;
@@ -49,6 +49,8 @@ pub(super) struct SearchQuery {
     to_ms: Option<i64>,
     from_offset: Option<i64>,
     to_offset: Option<i64>,
+    #[serde(default)]
+    isolation: Isolation,
     /// `next` of the previous response.
     next: Option<String>,
     /// For [`Action::Newest`]: cursors with offsets, separated by commas.
@@ -63,6 +65,21 @@ pub(super) struct SearchQuery {
     /// With `whole`: keeps the bytes of keys and values that have a schema.
     #[serde(default)]
     raw: bool,
+}
+
+/// As a consumer's `isolation.level`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Isolation {
+    #[default]
+    ReadCommitted,
+    ReadUncommitted,
+}
+
+impl Isolation {
+    fn includes(self, visibility: Visibility) -> bool {
+        self == Self::ReadUncommitted || visibility == Visibility::Stable
+    }
 }
 
 /// What a request does.
@@ -185,6 +202,7 @@ impl Search {
         let position = self.cursor.as_ref().map(|cursor| (cursor.topic.as_str(), cursor.index));
         let left = &partitions[partitions.partition_point(|partition| Some(*partition) < position)..];
         let mut reader = service.reader(principal, &image, FETCH_TIMEOUT);
+        let blocked = self.cursor.is_none().then(|| blocking::in_place(|| self.blocked(&reader, view, left)));
         let (mut step, mut problems, mut next, mut remaining) =
             (Step { schemas, records: Vec::new(), searched: 0 }, Vec::new(), None, 0_i64);
         for (number, &(topic, index)) in left.iter().enumerate() {
@@ -215,6 +233,7 @@ impl Search {
             "partitions": partitions.len(),
             "problems": problems,
             "denied_topics": denied,
+            "open_transactions": blocked.unwrap_or_default(),
         })
     }
 
@@ -250,6 +269,40 @@ impl Search {
         start..log.end.min(self.query.to_offset.unwrap_or(i64::MAX)).max(start)
     }
 
+    /// The offset at which an open transaction ends the search of a partition.
+    fn stable_end(&self, reader: &Reader<'_>, view: &View, (topic, index): (&str, i32)) -> Option<i64> {
+        if self.query.isolation == Isolation::ReadUncommitted {
+            return None;
+        }
+        let Some(replica) = reader.replica(topic, index) else {
+            return view.stable_ends.get(&(view.image.topics.by_name(topic)?.id, index)).copied();
+        };
+        // In this order, records that arrive meanwhile do not look like a transaction.
+        let end = replica.high_watermark();
+        Some(replica.upper_bound(FetchIsolation::LastStable)).filter(|stable_end| *stable_end < end)
+    }
+
+    /// The offsets of a partition's `log` that the search reads.
+    fn readable(
+        &self,
+        reader: &Reader<'_>,
+        view: &View,
+        partition: (&str, i32),
+        log: Range<i64>,
+    ) -> Range<i64> {
+        self.offsets_in(log.start..log.end.min(self.stable_end(reader, view, partition).unwrap_or(i64::MAX)))
+    }
+
+    /// The first partitions whose search ends early, at an open transaction.
+    fn blocked(&self, reader: &Reader<'_>, view: &View, partitions: &[(&str, i32)]) -> Vec<Value> {
+        let blocked = partitions.iter().filter_map(|&(topic, index)| {
+            let offset = self.stable_end(reader, view, (topic, index))?;
+            let is_early = self.query.to_offset.is_none_or(|end| offset < end);
+            is_early.then(|| json!({ "topic": topic, "partition": index, "offset": offset }))
+        });
+        blocked.take(NAMES_MAX).collect()
+    }
+
     /// Searches a partition until the step is over, and returns the offsets that are left.
     async fn read(
         &self,
@@ -265,7 +318,7 @@ impl Search {
         let mut offsets = match cursor.and_then(|cursor| cursor.offsets.clone()) {
             Some(offsets) => offsets.start.max(log.start)..offsets.end,
             None => {
-                let mut offsets = self.offsets_in(log);
+                let mut offsets = self.readable(reader, view, (topic, index), log);
                 // Without an answer the search only takes longer, because the filter compares the times too.
                 if let Some(from_ms) = self.query.from_ms.filter(|ms| *ms > 0 && !offsets.is_empty()) {
                     let found = reader.offset_at((topic, index), from_ms, FETCH_TIMEOUT).await;
@@ -280,7 +333,8 @@ impl Search {
             let (filter, range) = (Arc::clone(&self.filter), offsets.clone());
             let records_max = RECORDS_MAX - step.records.len();
             let schemas = step.schemas.clone().of_topic(topic);
-            let limits = Limits { records: records_max, decompressed_bytes_max, deadline };
+            let isolation = self.query.isolation;
+            let limits = Limits { records: records_max, decompressed_bytes_max, deadline, isolation };
             let work = move || {
                 let mut records = Vec::new();
                 let position = select(&filter, &schemas, index, &batches, range, &limits, &mut records);
@@ -345,6 +399,7 @@ struct Limits {
     records: usize,
     decompressed_bytes_max: usize,
     deadline: Instant,
+    isolation: Isolation,
 }
 
 /// Adds the records that match, also those before a failure, and returns the offset after the last one that was compared. Decompresses.
@@ -361,7 +416,7 @@ fn select(
     let mut position = offsets.end;
     let mut decoder = schemas.decoder_for_people();
     for (batch, visibility) in batches {
-        if !batch.header.attributes.is_control() {
+        if !batch.header.attributes.is_control() && limits.isolation.includes(*visibility) {
             let body = batch.check_crc().and_then(|()| batch.body(limits.decompressed_bytes_max));
             let body = body.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
             for record in body.refs() {

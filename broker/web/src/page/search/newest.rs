@@ -78,7 +78,7 @@ impl Search {
         for &(topic, index) in &partitions {
             match log_of(&reader, view, topic, index) {
                 Ok((log, _)) => {
-                    let Range { start, end } = self.offsets_in(log);
+                    let Range { start, end } = self.readable(&reader, view, (topic, index), log);
                     let id = image.topics.by_name(topic).map(|topic| topic.id.to_string());
                     ranges.push(json!([topic, index, start, end, id]));
                 }
@@ -89,6 +89,7 @@ impl Search {
         }
         let mut reply =
             json!({ "partitions": partitions.len(), "problems": problems, "denied_topics": denied });
+        reply["open_transactions"] = self.blocked(&reader, view, &partitions).into();
         reply["ranges"] = ranges.into();
         Ok(reply)
     }
@@ -126,6 +127,7 @@ impl Search {
                     records: records_max,
                     decompressed_bytes_max,
                     deadline: Instant::now() + turn_time,
+                    isolation: self.query.isolation,
                 };
                 self.take_turn(&mut reader, &schemas, &limits, &mut turn).await
             };
@@ -202,7 +204,7 @@ impl Search {
                 continue;
             }
 
-            if !batch.header.attributes.is_control() {
+            if !batch.header.attributes.is_control() && limits.isolation.includes(*visibility) {
                 let body = batch.check_crc().and_then(|()| batch.body(limits.decompressed_bytes_max));
                 let body = body.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
                 let (mut records, mut order_ms) = (Vec::new(), *before_ms);
@@ -227,7 +229,8 @@ impl Search {
                         return Ok(());
                     }
                 }
-            } else if !self.is_filtered()
+            } else if batch.header.attributes.is_control()
+                && !self.is_filtered()
                 && let Some(marker) = marker_json(turn.index, batch)
             {
                 turn.add(marker, batch.header.max_timestamp.max(*before_ms));
