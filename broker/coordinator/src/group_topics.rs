@@ -1,5 +1,6 @@
 //! What a shard stores about each topic of a group, besides the offsets. The partition count is stored when the group begins to
-//! read the topic. A growth therefore writes nothing, and a coordinator cannot miss it.
+//! read the topic. A growth therefore writes nothing, and a coordinator cannot miss it. A subscribed topic that does not exist
+//! yet has a record without a topic id, and without partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub(crate) struct StoredTopics {
     groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
     outdated: BTreeMap<Arc<str>, Changes>,
     dormant_bytes: usize,
+    /// The number of records whose topics do not exist yet.
+    awaited: usize,
 }
 
 /// What has happened to an outdated group, as far as its state does not show it.
@@ -173,6 +176,17 @@ pub(crate) fn initial_value(topic: &TopicImage) -> GroupTopicValue {
     value
 }
 
+/// Whether a restore or a mirror has made a topic. Its records are older than the topic, so a waiting group must not replay them.
+pub(crate) fn is_copy(image: &ClusterImage, topic: &TopicImage) -> bool {
+    image.configs.mirror_phase(&topic.name).is_some()
+        || image.topic_restore(topic.id).is_some()
+        || image.undeleted_from(topic.id).is_some()
+}
+
+fn is_awaited(stored: &GroupTopicValue) -> bool {
+    stored.topic_id.is_zero()
+}
+
 fn is_crashing(stored: &GroupTopicValue) -> bool {
     stored.verdict.code == Verdict::Crashing as i8
 }
@@ -213,9 +227,12 @@ impl Shard {
                 key.group_id.len() + key.topic.len() + size_of_val(value) + size_of_val(&value.marks[..])
             })
         };
-        self.stored_topics.dormant_bytes -=
-            dormant_bytes(self.stored_topics.named(&key.group_id, &key.topic));
+        let old = self.stored_topics.named(&key.group_id, &key.topic);
+        let (old_bytes, was_awaited) = (dormant_bytes(old), old.is_some_and(is_awaited));
+        self.stored_topics.dormant_bytes -= old_bytes;
         self.stored_topics.dormant_bytes += dormant_bytes(value.as_ref());
+        self.stored_topics.awaited -= usize::from(was_awaited);
+        self.stored_topics.awaited += usize::from(value.as_ref().is_some_and(is_awaited));
 
         let groups = &mut self.stored_topics.groups;
         let topics = groups.entry(key.group_id.as_str().into()).or_insert_with(|| Vec::with_capacity(1));
@@ -230,13 +247,19 @@ impl Shard {
         }
     }
 
+    /// Whether some group subscribes to a topic that does not exist.
+    #[must_use]
+    pub const fn awaits_topics(&self) -> bool {
+        self.stored_topics.awaited > 0
+    }
+
     /// Whether [`Shard::update_topics`] must be called before the next request or timer.
     #[must_use]
     pub fn has_outdated_topics(&self) -> bool {
         !self.stored_topics.outdated.is_empty()
     }
 
-    /// Makes [`Shard::update_topics`] delete the records of topics that are not in `image`.
+    /// Makes [`Shard::update_topics`] check the records whose topic ids are not in `image`.
     pub fn invalidate_deleted_topics(&mut self, image: &ClusterImage) {
         for (id, topics) in &self.stored_topics.groups {
             if topics.iter().any(|(_, stored)| image.topics.by_id(stored.topic_id).is_none()) {
@@ -291,11 +314,17 @@ impl Shard {
 
     fn next_value(&self, id: &str, name: &str, changes: &Changes, now: Now) -> Option<GroupTopicValue> {
         let image = &self.metadata.image;
-        let topic = image.topics.by_name(name).filter(|_| !self.metadata.has_kafka_brokers)?;
+        if self.metadata.has_kafka_brokers {
+            return None;
+        }
         let group = self.groups().get(id);
+        let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
+        let Some(topic) = image.topics.by_name(name) else {
+            return is_subscribed.then(GroupTopicValue::default);
+        };
+
         let has_deletions = changes.deletions.contains(name);
         let (offsets, has_offsets) = (self.committed.offsets(id), self.has_commits(id));
-        let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
         // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics. One that
         // runs keeps a topic without subscribers as long as it would keep an offset.
         let stored = self.stored_topics.get(id, topic);
@@ -314,7 +343,13 @@ impl Shard {
             Some(stored) if may_restart && (group.is_some() || stored.is_dormant) => {
                 return self.stored_topics.dormant_value(topic, stored, now);
             }
-            None if is_read => initial_value(topic),
+            None if is_read => {
+                let mut value = initial_value(topic);
+                if self.stored_topics.named(id, name).is_some_and(is_awaited) && !is_copy(image, topic) {
+                    value.initial_partitions = 0;
+                }
+                value
+            }
             _ => return None,
         };
         if group.is_some() {

@@ -35,8 +35,7 @@ impl TopicPositions<'_> {
     }
 
     /// The mark of a partition that is read from its start because it was empty. It was the log start offset then.
-    #[must_use]
-    pub fn protecting_mark(&self, index: i32) -> Option<i64> {
+    pub(crate) fn protecting_mark(&self, index: i32) -> Option<i64> {
         let is_protected = self.follows_marks && !self.is_listed;
         self.mark(index).filter(|mark| is_protected && mark.was_empty).map(|mark| mark.offset)
     }

@@ -1,5 +1,6 @@
 //! OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete, and the expiry of offsets (Kafka's `OffsetMetadataManager`).
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
@@ -37,6 +38,15 @@ pub struct Commit {
     pub request: OffsetCommitRequest,
     /// The ids of its topics, in the same order; zero if unknown.
     pub topic_ids: Vec<Uuid>,
+}
+
+/// When a commit expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Expiry {
+    Later,
+    /// As soon as the log start offset of its partition has passed it. The topic has this id.
+    WithRecord(Uuid),
+    Now,
 }
 
 impl Shard {
@@ -271,9 +281,7 @@ impl Shard {
             let mut remaining = self.committed.only_pending(id).count();
             for (topic, partitions) in offsets {
                 for (partition, committed) in partitions {
-                    if self.is_expired(group, topic, committed, wall_ms)
-                        && !self.committed.pending.contains(id, topic, *partition)
-                    {
+                    if self.expiry(group, (topic, *partition), committed, wall_ms) == Expiry::Now {
                         outcome.records.push(GroupRecord::offset_tombstone(id, topic, *partition));
                     } else {
                         remaining += 1;
@@ -288,28 +296,67 @@ impl Shard {
         }
     }
 
-    fn is_expired(
+    /// The commits of a group that stay only until their records are deleted: their topic names, partitions and offsets.
+    pub fn overdue_commits<'a>(
+        &'a self,
+        id: &str,
+        now: Now,
+    ) -> impl Iterator<Item = (&'a str, (Uuid, i32), i64)> + use<'a> {
+        let (group, wall_ms) = (self.groups().get(id), now.wall_ms.saturating_sub(self.clock_uncertainty_ms));
+        self.committed.offsets(id).into_iter().flatten().flat_map(move |(topic, partitions)| {
+            partitions.iter().filter_map(move |(&index, commit)| {
+                match self.expiry(group?, (topic, index), commit, wall_ms) {
+                    Expiry::WithRecord(topic_id) => Some((&**topic, (topic_id, index), commit.offset)),
+                    Expiry::Later | Expiry::Now => None,
+                }
+            })
+        })
+    }
+
+    /// Deletes the [overdue commits](Shard::overdue_commits) that are below their log start offsets. A commit stays if `starts`
+    /// lacks its partition.
+    #[must_use]
+    pub fn expire_overdue(&self, id: &str, starts: &HashMap<(Uuid, i32), i64>, now: Now) -> Outcome {
+        let mut outcome = Outcome::default();
+        for (topic, partition, offset) in self.overdue_commits(id, now) {
+            if starts.get(&partition).is_some_and(|start| offset < *start) {
+                outcome.records.push(GroupRecord::offset_tombstone(id, topic, partition.1));
+            }
+        }
+        outcome
+    }
+
+    fn expiry(
         &self,
         group: AnyGroup<'_>,
-        topic: &Arc<str>,
+        (topic, partition): (&Arc<str>, i32),
         offset: &OffsetCommitValue,
         wall_ms: i64,
-    ) -> bool {
-        let Some(start_ms) = group.retention_start_ms(offset.commit_timestamp) else { return false };
+    ) -> Expiry {
+        let Some(start_ms) = group.retention_start_ms(offset.commit_timestamp) else { return Expiry::Later };
         if group.is_subscribed_to(topic)
             || listed_topics(&self.metadata.image, group.id()).any(|listed| listed == &**topic)
+            || self.committed.pending.contains(group.id(), topic, partition)
+            || self.committed.streams_groups.member_count(group.id()).is_some_and(|members| members > 0)
         {
-            return false;
+            return Expiry::Later;
         }
+
         // Kafka counts from the commit with the consumer protocol, so a quiet group can lose its offsets during a restart.
         let stored = self.stored_topics.named(group.id(), topic);
         let start_ms = stored.map_or(start_ms, |stored| stored.unsubscribed_timestamp_ms.max(start_ms));
-        let retention_ms = match offset.expire_timestamp {
+        let age_ms = wall_ms.saturating_sub(start_ms.max(offset.commit_timestamp));
+        let (retention_ms, unread_retention_ms) = match offset.expire_timestamp {
             // The consumer did not request a retention time.
-            ..0 => self.settings.offsets_retention_ms,
-            expire_ms => expire_ms.saturating_sub(offset.commit_timestamp),
+            ..0 => (self.settings.offsets_retention_ms, self.settings.unread_offsets_retention_ms),
+            expire_ms => (expire_ms.saturating_sub(offset.commit_timestamp), 0),
         };
-        wall_ms.saturating_sub(start_ms.max(offset.commit_timestamp)) >= retention_ms
+
+        match self.metadata.image.topics.by_name(topic) {
+            _ if age_ms < retention_ms => Expiry::Later,
+            Some(topic) if age_ms < unread_retention_ms && offset.offset >= 0 => Expiry::WithRecord(topic.id),
+            _ => Expiry::Now,
+        }
     }
 }
 

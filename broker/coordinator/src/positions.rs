@@ -11,7 +11,7 @@ use millrace_protocol::messages::group_records::OffsetCommitValue;
 use millrace_protocol::messages::group_topics::{GroupTopic, GroupTopicValue, SettledOffsets, StoredVerdict};
 
 use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE};
-use crate::group_topics::{GroupTopicRecord, has_kafka_brokers, initial_value, listed_topics};
+use crate::group_topics::{GroupTopicRecord, has_kafka_brokers, initial_value, is_copy, listed_topics};
 use crate::samples::decode_assignment;
 use crate::shard::{Now, Shard};
 
@@ -85,6 +85,27 @@ impl TopicPositions<'_> {
     #[must_use]
     pub fn reads_from_start(&self, index: i32) -> bool {
         self.is_listed || index >= self.first_added || self.protecting_mark(index).is_some()
+    }
+
+    /// The log start offset that a partition had when the group began to read it, if it had no record then.
+    #[must_use]
+    pub fn first_start(&self, index: i32) -> Option<i64> {
+        self.protecting_mark(index).or((self.first_added == 0 && !self.is_listed).then_some(0))
+    }
+
+    /// The record that lets all partitions count as added. `None` if the group has begun to read the topic, or if a restore or a
+    /// mirror has made the topic.
+    #[must_use]
+    pub fn store_as_new(&self, image: &ClusterImage) -> Option<GroupTopicRecord> {
+        let stored = self.stored.filter(|stored| stored.marks.is_empty() && self.offsets.is_none())?;
+        let needs_protection =
+            self.is_subscribed && !self.is_listed && (1..i32::MAX).contains(&self.first_added);
+        if !needs_protection || is_copy(image, self.topic) {
+            return None;
+        }
+        let mut value = stored.clone();
+        value.initial_partitions = 0;
+        Some(GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)))
     }
 
     /// `None` if the `auto.offset.reset` of a member decides.

@@ -61,6 +61,8 @@ pub struct Settings {
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
+    /// How long a commit stays at most while its record is not deleted. It is 0 if `offsets.retention.minutes` is set.
+    pub unread_offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval_ms: i64,
     /// Maximum size of the records of one request: `max.message.bytes` of `__consumer_offsets` without the
@@ -73,7 +75,7 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// Kafka's defaults, but without the initial rebalance delay.
+    /// The broker's defaults, but without the initial rebalance delay.
     fn default() -> Self {
         Self {
             initial_rebalance_delay_ms: 0,
@@ -82,6 +84,7 @@ impl Default for Settings {
             size_max: i32::MAX as usize,
             offset_metadata_max: 4096,
             offsets_retention_ms: 7 * 24 * 3_600_000,
+            unread_offsets_retention_ms: 90 * 24 * 3_600_000,
             offsets_retention_check_interval_ms: 600_000,
             record_bytes_max: 1_000_000,
             consumer: ConsumerSettings::default(),
@@ -231,10 +234,13 @@ impl Shard {
         if self.is_loaded && !Arc::ptr_eq(&self.metadata.image, &image) {
             self.kept.notice_image(&self.metadata.image, &image);
         }
-        let had_kafka_brokers = self.metadata.has_kafka_brokers;
+        let (had_kafka_brokers, names) =
+            (self.metadata.has_kafka_brokers, self.metadata.versions.topic_names);
         self.metadata.set_image(image);
         if self.metadata.has_kafka_brokers != had_kafka_brokers {
             self.invalidate_topics();
+        } else if self.metadata.versions.topic_names != names && self.awaits_topics() {
+            self.invalidate_deleted_topics(&Arc::clone(&self.metadata.image));
         }
     }
 

@@ -239,7 +239,8 @@ impl Shard {
         }
 
         for (group, topic, stored) in self.stored_topics.all() {
-            if is_deleted(stored.topic_id) && !stored.is_group_deleted && !stored.is_dormant {
+            let has_position = !stored.topic_id.is_zero() && !stored.is_group_deleted && !stored.is_dormant;
+            if has_position && is_deleted(stored.topic_id) {
                 let kept = message!(Value { group_topic: stored.clone(), ..value(topic) });
                 copies.push(KeptRecord::new(group, (stored.topic_id, Key::TOPIC), Some(kept)));
             }

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from harness import java
+from harness import clocks, java
 from harness.cluster import Cluster
 from harness.paths import MILLRACE, python_of, require
 from harness.process import Process
@@ -175,8 +175,42 @@ def test_added_partitions_are_read_from_their_start(brokers: Brokers, topic: str
     assert not any(member.values() & history for member in running + restarted)
 
 
+# Unlike in Kafka: The partitions of a topic count as added if a consumer has started before the topic got its first record.
+# Assumption: That consumer wants all records that are written while it runs.
+@pytest.mark.parametrize("protocol", [pytest.param("classic", marks=pytest.mark.ci), "consumer"])
+def test_a_consumer_that_starts_before_its_topic_skips_nothing(brokers: Brokers, protocol: str) -> None:
+    name = f"awaited-{protocol}"
+    brokers.run("topics create other --if-not-exists")
+    brokers.run("groups reset creating-the-coordinators --topic other --to earliest --yes")
+    member = Member(brokers, f"confluent-kafka:{protocol}", name, name)
+    # With the classic protocol, librdkafka does not join a group without topics.
+    until("the member waits", lambda: "is missing" in member.log_tail() or brokers.group(name).get("members"), DEADLINE_S, 0.3)
+
+    os.kill(member.pid, signal.SIGSTOP)
+    brokers.run(f"topics create {name} --partitions 3")
+    values = brokers.write(name, 0, "early", 10) | brokers.write(name, 1, "early", 10)
+    os.kill(member.pid, signal.SIGCONT)
+    member.receives(values)
+
+    late = Member(brokers, member.library, f"{name}-late", name)
+    brokers.await_reading(name, [late])
+    assert late.values() == {"first-0-0"}, "a consumer that starts later replays nothing"
+
+
+@pytest.mark.long
+def test_a_consumer_that_creates_its_topic_gets_the_records_that_arrive_while_it_joins(tmp_path: Path) -> None:
+    with contextlib.closing(Brokers(tmp_path, {"group.initial.rebalance.delay.ms": 10_000})) as brokers:
+        brokers.recover()
+        for name, library in {"python": "kafka-python-3", "asyncio": "aiokafka", "java": "java:classic"}.items():
+            member = Member(brokers, library, name, name)
+            until("the member joins", lambda name=name: brokers.group(name).get("state") == "PreparingRebalance", DEADLINE_S, 0.3)
+            member.receives(brokers.write(name, 0, "joining", 10))
+
+
 def begin_first_backlog(brokers: Brokers, name: str) -> tuple[Member, set[str]]:
     """A new group with the name of its topic works in partition 0, while the records of three other partitions wait."""
+    # Without an older record, all partitions could count as added.
+    brokers.write(name, 0, "older", 1)
     member = Member(brokers, "confluent-kafka:classic", name, name)
     brokers.await_reading(name, [member])
     return member, {value for partition in range(4) for value in brokers.write(name, partition, "slow", 250)}
@@ -699,3 +733,36 @@ def test_offsets_expire_from_the_departure_of_the_last_member(tmp_path: Path) ->
         logs = "".join(broker.log.read_text() for broker in brokers.brokers)
         expired = re.findall(r'WARN .* committed offsets have expired.* group="(\w+)" topic="quiet"', logs)
         assert sorted(expired) == ["quiet", "unused"]
+
+
+@pytest.mark.ci
+def test_a_group_that_returns_after_weeks_gets_its_unread_records(tmp_path: Path) -> None:
+    with contextlib.closing(Brokers(tmp_path, {"offsets.retention.check.interval.ms": 500})) as brokers:
+
+        def pass_days(days: int) -> None:
+            for broker in brokers.brokers:
+                clocks.set_ahead(broker, days * 24 * 3600)
+
+        for broker in brokers.brokers:
+            clocks.make_adjustable(broker)
+        brokers.recover()
+        topics = {"behind": "kept", "forgotten": "kept", "caught-up": "quiet", "overtaken": "trimmed"}
+        for topic in set(topics.values()):
+            brokers.run(f"topics create {topic} --partitions 1 --replicas 1 --config retention.ms=-1")
+            brokers.write(topic, 0, "read", 1)
+        for group, topic in topics.items():
+            brokers.run(f"consume {topic} --group {group} --from-beginning --count 1")
+        unread = {topic: brokers.write(topic, 0, "unread", 10) for topic in ["kept", "trimmed"]}
+        brokers.run("topics trim trimmed --before 5 --yes")
+
+        pass_days(30)
+        until("a commit has expired with its record", lambda: not brokers.group("overtaken"), DEADLINE_S, 0.5)
+        unread["quiet"] = brokers.write("quiet", 0, "unread", 10)
+        for group in ["behind", "caught-up"]:
+            member = Member(brokers, "confluent-kafka:classic", group, topics[group])
+            member.receives(unread[topics[group]])
+            assert member.values() == unread[topics[group]]
+
+        assert brokers.group("forgotten")["lag"] == 10
+        pass_days(91)
+        until("no commit stays for more than 90 days", lambda: not brokers.group("forgotten"), DEADLINE_S, 0.5)

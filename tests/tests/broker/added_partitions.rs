@@ -13,9 +13,10 @@ use millrace_protocol::messages::leave_group::LeaveGroupRequest;
 use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use millrace_protocol::{ErrorCode, Message, encode_to_bytes};
+use millrace_tests::records::{batch, produce};
 use millrace_tests::{Connection, Millrace, paths};
 
-use super::groups::{commit, committed, ready};
+use super::groups::{commit, committed, find, ready};
 
 /// A broker whose topic `t` has one partition.
 fn start(settings: &[&str]) -> (Millrace, Connection) {
@@ -86,6 +87,19 @@ fn a_subscription_is_enough_until_the_group_ends_without_a_commit() {
     connection.request(&leave, 1);
     join(&mut connection, &[0, 1]);
     assert_eq!(offsets(&mut connection), [-1, -1, -1]);
+}
+
+#[test]
+fn a_subscription_to_a_missing_topic_outlasts_its_coordinator() {
+    let mut broker = Millrace::start(&["offsets.topic.num.partitions=1"]);
+    let mut connection = broker.connect();
+    find(&mut connection, "g");
+    join(&mut connection, &[]);
+    broker.process.kill();
+    broker.restart();
+    broker.create_topic("t", &[]);
+    assert_eq!(produce(&mut broker.connect(), "t", batch(&[b"x"])).error_code, ErrorCode::NONE);
+    assert_eq!(offsets(&mut broker.connect()), [0, -1, -1]);
 }
 
 #[test]

@@ -19,6 +19,7 @@ pub(crate) type Session = millrace_network::Session<SessionState>;
 pub(crate) struct SessionState {
     pub(super) connection: Arc<ConnectionState>,
     pub(super) number: ConnectionNumber,
+    pub(super) accepted: AcceptedAt,
     /// Whether the client has named itself as that of Apache Kafka in ApiVersions.
     pub(super) is_java_client: AtomicBool,
     /// Whether the client has named itself as librdkafka, or as a library that contains it.
@@ -37,6 +38,16 @@ impl Default for ConnectionNumber {
     fn default() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// When a connection was accepted, in milliseconds since 1970.
+#[derive(Debug)]
+pub(super) struct AcceptedAt(pub(super) i64);
+
+impl Default for AcceptedAt {
+    fn default() -> Self {
+        Self(millrace_runtime::clock::now_ms())
     }
 }
 

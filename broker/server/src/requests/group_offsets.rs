@@ -348,6 +348,9 @@ async fn fetch_group(
         });
         // A request for all offsets gets only real commits.
         if group.topics.is_some() {
+            groups
+                .protect_new_topics(&group.group_id, &fetched.topics, context.session.state.accepted.0)
+                .await;
             match groups.add_start_offsets(&group.group_id, &mut fetched.topics).await {
                 Ok(()) => groups.mark_partitions(&group.group_id, &fetched.topics).await,
                 Err(code) => ask_to_retry(&mut fetched, code, require_stable),

@@ -228,6 +228,7 @@ config_struct! {
         pub(crate) offset_metadata_bytes_max: usize = values.number("offset.metadata.max.bytes")?,
         pub(crate) load_buffer_bytes: usize = values.number("offsets.load.buffer.size")?,
         pub(crate) offsets_retention_ms: i64 = values.number::<i64>("offsets.retention.minutes")? * 60_000,
+        pub(crate) is_offsets_retention_set: bool = values.settings.values.contains_key("offsets.retention.minutes"),
         pub(crate) offsets_retention_check_interval: Duration = values.duration("offsets.retention.check.interval.ms")?,
         /// Kafka's number of the codec.
         pub(crate) offsets_compression: i8 = values.number("offsets.topic.compression.codec")?,

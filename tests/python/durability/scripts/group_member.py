@@ -34,13 +34,17 @@ def kafka_python() -> None:
 
 
 def confluent(protocol: str) -> None:
-    from confluent_kafka import Consumer
+    from confluent_kafka import Consumer, KafkaError
 
     settings = {"bootstrap.servers": servers, "group.id": group, "group.protocol": protocol}
     consumer = Consumer({**settings, "topic.metadata.refresh.interval.ms": METADATA_AGE_MS})
     consumer.subscribe([topic])
     while not stopped.is_set():
-        if (record := consumer.poll(0.2)) is not None:
+        if (record := consumer.poll(0.2)) is None:
+            continue
+        if record.error() and record.error().code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
+            print("the topic is missing", file=sys.stderr, flush=True)
+        else:
             assert not record.error(), record.error()
             process(record.value())
     consumer.close()

@@ -147,7 +147,8 @@ fn marks_expire_with_the_offsets() {
     let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
     commit(&mut shard, "a", epoch, 55);
     leave(&mut shard);
-    shard.advance(Settings::default().offsets_retention_ms + 600_000);
+    shard.wall_clock_offset_ms = Settings::default().unread_offsets_retention_ms;
+    shard.advance(600_000);
     update(&mut shard);
 
     join(&mut shard);
@@ -195,4 +196,49 @@ fn a_late_first_commit_replays_nothing() {
     shard.inner.replay_topic(&record);
     commit(&mut shard, "a", epoch, 55);
     assert!(!positions(&shard).reads_from_start(3));
+}
+
+#[test]
+fn all_partitions_of_an_awaited_topic_count_as_added_unless_it_is_a_copy() {
+    let config = |resource_type, resource_name: String, name: &str, value: String| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type,
+            resource_name,
+            name: name.into(),
+            value: Some(value),
+        })
+    };
+    let mirror = millrace_metadata::config::MirrorState::new("source".into(), String::new(), 2);
+    let restore = format!("object.storage.restore/{}", topic_id('t'));
+    let origins = [
+        (Vec::new(), vec![0, 1]),
+        (vec![config(2, "t".into(), "mirror.state", mirror.to_string())], Vec::new()),
+        (
+            vec![
+                config(8, restore.clone(), "origin.backup", "daily".into()),
+                config(8, restore, "origin.topic", topic_id('u').to_string()),
+            ],
+            Vec::new(),
+        ),
+    ];
+    for (origin, from_start) in origins {
+        let mut shard = TestShard::new();
+        join(&mut shard);
+        shard.change_metadata(&origin);
+        shard.set_partitions('t', 2);
+        update(&mut shard);
+        assert_eq!(positions(&shard).describe().from_start, from_start);
+        assert_eq!(positions(&shard).store_as_new(&shard.image), None);
+    }
+}
+
+#[test]
+fn a_group_that_has_left_awaits_no_topic() {
+    let mut shard = TestShard::new();
+    join(&mut shard);
+    leave(&mut shard);
+    shard.set_partitions('t', 2);
+    shard.advance(ASSIGNMENT_INTERVAL_MS);
+    join(&mut shard);
+    assert_eq!(positions(&shard).describe().start_unknown, [0, 1]);
 }

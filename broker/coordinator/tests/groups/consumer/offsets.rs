@@ -1,5 +1,7 @@
 //! Offsets, and the administration of consumer groups.
 
+use std::collections::HashMap;
+
 use millrace_coordinator::{Commit, GroupKind, GroupState, Token};
 use millrace_protocol::messages::list_groups::ListGroupsRequest;
 use millrace_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
@@ -8,6 +10,7 @@ use super::*;
 use crate::support::commit;
 
 const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+const UNREAD_RETENTION_MS: i64 = 90 * 24 * 3_600_000;
 
 fn commit_of(member: &str, epoch: i32, topic: char, index: i32) -> Commit {
     Commit {
@@ -87,6 +90,7 @@ fn offsets_expire_unless_subscribed_and_then_the_empty_group() {
     let [group] = &shard.inner.summaries().collect::<Vec<_>>()[..] else { panic!("not one group") };
     assert_eq!((group.kind, group.state, group.members), (GroupKind::Consumer, GroupState::Stable, 2));
     assert_eq!(group.offsets.keys().map(|topic| &**topic).collect::<Vec<_>>(), ["t"]);
+    shard.wall_clock_offset_ms = UNREAD_RETENTION_MS;
     shard.advance(600_000);
     shard.restart();
     assert_eq!(shard.inner.summaries().count(), 0);
@@ -229,5 +233,49 @@ fn a_member_has_missed_a_poll_if_it_leaves_a_rebalance_timeout_after_its_last_co
     {
         let (_, members) = shard.inner.departures_at(&record, shard.now().wall_ms + i64::from(ms)).unwrap();
         assert_eq!(members[0].has_missed_poll, has_missed_poll);
+    }
+}
+
+/// The partitions of `t` in which `g` has a commit, after `ms` and a check with these log start offsets.
+fn offsets_after(shard: &mut TestShard, ms: i64, starts: &[i64]) -> Vec<i32> {
+    shard.wall_clock_offset_ms = ms;
+    shard.advance(600_000);
+    let starts = HashMap::from_iter((0..).zip(starts).map(|(index, start)| ((topic_id('t'), index), *start)));
+    let outcome = shard.inner.expire_overdue("g", &starts, shard.now());
+    shard.commit(outcome);
+    (0..4).filter(|index| shard.inner.committed_state().offset("g", "t", *index).is_some()).collect()
+}
+
+// Unlike in Kafka: Unless `offsets.retention.minutes` is set, a commit stays until its record is deleted, for at most 90 days.
+// Assumption: A group that returns wants its unread records.
+#[test]
+fn a_commit_stays_until_its_record_is_deleted() {
+    let mut shard = shard();
+    for index in 0..3 {
+        assert_eq!(shard.commit_request(commit_of("", -1, 't', index)), [ErrorCode::NONE]);
+    }
+    assert_eq!(offsets_after(&mut shard, RETENTION_MS / 2, &[8, 8, 8]), [0, 1, 2]);
+
+    shard.inner.set_clock_uncertainty_ms(i64::MAX);
+    assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 8, 8]), [0, 1, 2], "the time is not known");
+    shard.inner.set_clock_uncertainty_ms(0);
+    assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 7]), [1, 2], "the last leader does not answer");
+
+    shard.restart();
+    assert_eq!(offsets_after(&mut shard, UNREAD_RETENTION_MS - 3_600_000, &[0; 3]), [1, 2]);
+    assert_eq!(offsets_after(&mut shard, UNREAD_RETENTION_MS, &[0; 3]), [0; 0]);
+    assert_eq!(shard.inner.summaries().count(), 0);
+}
+
+#[test]
+fn a_stated_retention_lets_a_commit_expire_before_its_record() {
+    for (unread_offsets_retention_ms, retention_time_ms) in [(0, -1), (UNREAD_RETENTION_MS, RETENTION_MS)] {
+        let mut shard = TestShard::with(Settings { unread_offsets_retention_ms, ..Settings::default() });
+        shard.set_partitions('t', 1);
+        let mut commit = commit_of("", -1, 't', 0);
+        commit.request.retention_time_ms = retention_time_ms;
+        assert_eq!(shard.commit_request(commit), [ErrorCode::NONE]);
+        assert_eq!(offsets_after(&mut shard, RETENTION_MS / 2, &[0]), [0]);
+        assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[0]), [0; 0]);
     }
 }

@@ -186,7 +186,8 @@ pub(super) static GROUPS: &[ConfigDef] = &[
         Some("10080"),
         AtLeast(1),
         "How long committed offsets are kept after a group has lost its last member. For consumers that \
-         assign partitions themselves, the time counts from the last commit.",
+         assign partitions themselves, the time counts from the last commit. If you do not set it, a commit also \
+         stays until the record at its offset is deleted, for at most 90 days.",
     ),
     broker(
         "offsets.retention.check.interval.ms",
@@ -216,7 +217,7 @@ pub(super) static GROUPS: &[ConfigDef] = &[
         Some("3"),
         AtLeast(1),
         "Replication factor of __consumer_offsets when it is created. The default is lowered to the \
-         number of brokers, so that a single broker works. A value that you set is not lowered.",
+         number of brokers, and the topic grows when there are three. A value that you set is not lowered.",
     ),
     broker(
         "offsets.topic.segment.bytes",

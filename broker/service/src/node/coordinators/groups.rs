@@ -2,9 +2,11 @@
 //! creates that topic.
 
 mod beyond_end;
+mod expiry;
 mod histories;
 mod losses;
 mod marks;
+mod new_topics;
 mod share;
 mod starts;
 mod transactions;
@@ -80,7 +82,11 @@ pub(crate) struct Skipped {
 
 /// Runs the timers of all groups and follows the metadata, until it is cancelled.
 pub async fn run_timers(groups: Arc<Groups>) {
-    groups.runtime.run(groups.metadata.subscribe()).await;
+    tokio::select! {
+        biased;
+        () = groups.runtime.run(groups.metadata.subscribe()) => {}
+        () = groups.watch_overdue_commits() => {}
+    }
 }
 
 impl Groups {
@@ -367,7 +373,7 @@ impl CoordinatorShard for GroupShard {
             return CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() };
         }
         let result = self.call(|groups| groups.tick(now));
-        losses::log_expired_offsets(&result.records);
+        expiry::log_expired_offsets(&result.records);
         result
     }
 
@@ -428,6 +434,7 @@ fn log_event(event: &GroupEvent) {
 
 fn settings(config: &GroupsConfig) -> Settings {
     let interval = config.offsets_retention_check_interval;
+    let defaults = Settings::default();
     Settings {
         initial_rebalance_delay_ms: config.initial_rebalance_delay_ms,
         session_timeout_min_ms: config.session_timeout_min_ms,
@@ -435,6 +442,11 @@ fn settings(config: &GroupsConfig) -> Settings {
         size_max: config.size_max,
         offset_metadata_max: config.offset_metadata_bytes_max,
         offsets_retention_ms: config.offsets_retention_ms,
+        unread_offsets_retention_ms: if config.is_offsets_retention_set {
+            0
+        } else {
+            defaults.unread_offsets_retention_ms
+        },
         offsets_retention_check_interval_ms: i64::try_from(interval.as_millis()).unwrap_or(i64::MAX),
         consumer: ConsumerSettings {
             size_max: config.consumer.size_max,
@@ -450,7 +462,7 @@ fn settings(config: &GroupsConfig) -> Settings {
             defaults: config.consumer.defaults,
         },
         share: config.share.defaults,
-        ..Settings::default()
+        ..defaults
     }
 }
 

@@ -11,6 +11,7 @@ use millrace_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_runtime::blocking;
 
 use super::{CALL_TIMEOUT, Leaders, Link, isolation_level, unavailable};
 
@@ -56,7 +57,7 @@ impl Leaders<'_> {
         self.offsets(image, ids, LATEST, FetchIsolation::HighWatermark, timeout).await
     }
 
-    /// The offsets at [`EARLIEST`] or [`LATEST`].
+    /// The offsets at [`EARLIEST`], [`LATEST`] or a time.
     pub(crate) async fn offsets(
         self,
         image: &ClusterImage,
@@ -70,6 +71,9 @@ impl Leaders<'_> {
             if let Ok(partition) = self.partitions.leader(id.0, id.1) {
                 let offset = match timestamp {
                     EARLIEST => Ok(partition.log_start_offset()),
+                    0.. => blocking::in_place(|| partition.offset_at(timestamp))
+                        .map(|found| found.map_or(-1, |found| found.offset))
+                        .map_err(|failure| failure.code),
                     _ => partition.latest_offset(isolation),
                 };
                 offsets.insert(id, offset);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_coordinator::{Commit, GroupRecord, Reply, Shard, TopicPositions};
+use millrace_coordinator::{Commit, Reply, Shard, TopicPositions};
 use millrace_metadata::config::EARLIEST_TOPICS;
 use millrace_metadata::image::{ClusterImage, ResourceType};
 use millrace_protocol::messages::group_topics::GroupTopic;
@@ -42,22 +42,6 @@ pub(super) fn listing_groups(image: &ClusterImage) -> impl Iterator<Item = &str>
     let listing =
         configs.filter(|(kind, _, own)| *kind == ResourceType::Group && own.contains_key(EARLIEST_TOPICS));
     listing.map(|(_, group, _)| group)
-}
-
-/// Logs the offsets that the records of a timer delete, which only expiry does. There is no rate limit, because many groups
-/// expire at once, and nothing else remains of them.
-pub(super) fn log_expired_offsets(records: &[Record]) {
-    let expired = records.iter().filter_map(|record| match record {
-        Record::Group(GroupRecord::OffsetCommit(key, None)) => Some((&key.group, &key.topic)),
-        _ => None,
-    });
-    for (group, topic) in BTreeSet::from_iter(expired) {
-        warn!(
-            ?group,
-            ?topic,
-            "committed offsets have expired; if the group reads the topic again, auto.offset.reset decides where it starts"
-        );
-    }
 }
 
 impl Groups {
@@ -205,7 +189,7 @@ impl Groups {
         })
     }
 
-    async fn count_losses(&self, image: &ClusterImage, group: &str, suspects: Vec<PartitionId>) {
+    pub(super) async fn count_losses(&self, image: &ClusterImage, group: &str, suspects: Vec<PartitionId>) {
         let mut topics: BTreeMap<Uuid, Findings> = BTreeMap::new();
         for ((topic_id, index), start) in self.log_starts(image, suspects).await {
             topics.entry(topic_id).or_default().starts.insert(index, start);

@@ -55,7 +55,7 @@ impl Groups {
                     starts
                         .get(&id)
                         .copied()
-                        .or_else(|| is_last.then(|| self.start_at_mark(&image, group, id))?)
+                        .or_else(|| is_last.then(|| self.first_start(&image, group, id))?)
                 });
                 match start {
                     Some(start) if start > committed => {
@@ -85,12 +85,12 @@ impl Groups {
         }
     }
 
-    /// The log start offset of a partition that was empty at its mark, unless it is known to have moved. Many groups have such
+    /// The log start offset of a partition that was empty when the group subscribed, unless it is known to have moved. Many groups have such
     /// a partition, and its absent leader must not keep them from the others.
-    fn start_at_mark(&self, image: &ClusterImage, group: &str, id: PartitionId) -> Option<i64> {
+    fn first_start(&self, image: &ClusterImage, group: &str, id: PartitionId) -> Option<i64> {
         let name = &image.topics.by_id(id.0)?.name;
-        let mark = self.read(group, |shard| shard.positions_in(image, group, name)?.protecting_mark(id.1));
-        mark.ok()?.filter(|mark| !self.has_deleted(id, *mark))
+        let start = self.read(group, |shard| shard.positions_in(image, group, name)?.first_start(id.1));
+        start.ok()?.filter(|start| !self.has_deleted(id, *start))
     }
 
     /// The log start offsets on the leaders that answer.

@@ -84,7 +84,7 @@ impl Groups {
     }
 
     /// A shard follows the metadata before each request, also before one that does nothing.
-    fn apply_metadata(&self, group: &str) -> Result<(), ErrorCode> {
+    pub(super) fn apply_metadata(&self, group: &str) -> Result<(), ErrorCode> {
         let started = self.runtime.start_with(group, |_, token, _| CoordinatorResult {
             replies: vec![(token, Reply::Executed)],
             ..CoordinatorResult::default()

@@ -1,0 +1,88 @@
+//! Finds the topics that got their first record after a consumer had started. The shard does not see such a consumer wait:
+//! librdkafka joins its group only when a subscribed topic exists, and other clients create the topic before they join.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use millrace_coordinator::Shard;
+use millrace_metadata::image::ClusterImage;
+use millrace_partitions::FetchIsolation;
+use millrace_protocol::Uuid;
+use millrace_protocol::messages::offset_fetch_v10::OffsetFetchResponseTopics;
+use millrace_runtime::clock::now_ms;
+
+use super::{Groups, PartitionId};
+use crate::leader::LATEST;
+
+/// How long each step waits for leaders.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Clients look for new topics every five or ten minutes. A consumer that finds an older topic has changed its subscription.
+const AGE_MAX_MS: i64 = 15 * 60_000;
+/// A timestamp that is further in the future does not tell when its record has arrived.
+const CLOCK_SKEW_MAX_MS: i64 = 60_000;
+
+impl Groups {
+    /// Lets all partitions of a topic count as added, if the group has not read it yet, and its first records are newer than the
+    /// connection of this OffsetFetch. `connected_ms` is the wall-clock time at which that connection was accepted.
+    pub async fn protect_new_topics(
+        &self,
+        group: &str,
+        topics: &[OffsetFetchResponseTopics],
+        connected_ms: i64,
+    ) {
+        let image = self.metadata.load();
+        // The shard may not have seen yet that an awaited topic exists. After an error here or below, the request fails too.
+        if self.read(group, Shard::awaits_topics) == Ok(true) {
+            let _ = self.apply_metadata(group);
+        }
+
+        let mut ids = Vec::new();
+        let mut seen = BTreeSet::new();
+        let _ = self.read(group, |shard| {
+            for topic in topics.iter().filter_map(|topic| shard.positions_in(&image, group, &topic.name)) {
+                if seen.insert(topic.topic.id) && topic.store_as_new(&image).is_some() {
+                    ids.extend(topic.topic.partitions.keys().map(|index| (topic.topic.id, *index)));
+                }
+            }
+        });
+        if ids.is_empty() {
+            return;
+        }
+
+        // The future is large, and most requests do not need it.
+        let new = Box::pin(self.begun_since(&image, ids, connected_ms.max(now_ms() - AGE_MAX_MS))).await;
+        if !new.is_empty()
+            && let Some(written) = self.store_topics(group, |_, topic| {
+                new.contains(&topic.topic.id).then(|| topic.store_as_new(&image))?
+            })
+        {
+            let _ = written.await;
+        }
+    }
+
+    /// The topics that have records, and in which each partition is unused or begins with a record from `since_ms` or later.
+    async fn begun_since(
+        &self,
+        image: &ClusterImage,
+        mut ids: Vec<PartitionId>,
+        since_ms: i64,
+    ) -> BTreeSet<Uuid> {
+        let (leaders, isolation) = (self.leaders(), FetchIsolation::HighWatermark);
+        let ends = leaders.offsets(image, &ids, LATEST, isolation, TIMEOUT).await;
+        retain_topics(&mut ids, |id| ends.get(id).is_some_and(Result::is_ok));
+        ids.retain(|id| ends.get(id) != Some(&Ok(0)));
+
+        let recent = leaders.offsets(image, &ids, since_ms, isolation, TIMEOUT).await;
+        retain_topics(&mut ids, |id| recent.get(id) == Some(&Ok(0)));
+
+        let future = leaders.offsets(image, &ids, now_ms() + CLOCK_SKEW_MAX_MS, isolation, TIMEOUT).await;
+        retain_topics(&mut ids, |id| future.get(id) != Some(&Ok(0)));
+        ids.into_iter().map(|(topic_id, _)| topic_id).collect()
+    }
+}
+
+/// Keeps the topics in which all partitions meet the condition.
+fn retain_topics(ids: &mut Vec<PartitionId>, condition: impl Fn(&PartitionId) -> bool) {
+    let others = BTreeSet::from_iter(ids.iter().filter(|id| !condition(id)).map(|(topic_id, _)| *topic_id));
+    ids.retain(|(topic_id, _)| !others.contains(topic_id));
+}
