@@ -14,6 +14,8 @@ mod liveness;
 mod placement;
 #[path = "controller/reassignments.rs"]
 mod reassignments;
+#[path = "controller/replication_defaults.rs"]
+mod replication_defaults;
 #[path = "controller/restores.rs"]
 mod restores;
 

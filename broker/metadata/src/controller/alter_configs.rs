@@ -11,6 +11,7 @@ use millrace_security::SecurityProtocol;
 use super::backlogs::check_backlog;
 use super::holds::check_hold;
 use super::mirrors::check_mirror;
+use super::replication_defaults::forget_default_minimum;
 use super::tiering::check_tiering;
 use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision};
@@ -242,7 +243,11 @@ impl<'a> Resource<'a> {
                 features.extend(check_tiering(self.image, self.name, &next, self.settings)?);
             }
             ResourceType::Group => self.check_group(changes, &next)?,
-            _ => self.check_broker_values(changes, &next)?,
+            _ => {
+                self.check_broker_values(changes, &next)?;
+                let is_chosen = changes.iter().any(|change| change.key == MIN_INSYNC_REPLICAS);
+                features.extend(forget_default_minimum(self.image).filter(|_| is_chosen));
+            }
         }
         Ok(changes
             .iter()

@@ -48,10 +48,9 @@ pub fn auto_created_topic(
         }
     };
     let number = |key: &str| settings.number(image, key);
-    let is_set = |key: &str| settings.static_configs.contains_key(key);
     let wanted = number(replication_key);
     // The default is 3. A cluster with fewer brokers uses fewer replicas, unless the setting is explicit.
-    let replication_factor = if is_set(replication_key) {
+    let replication_factor = if settings.is_set(replication_key) {
         wanted
     } else {
         wanted.min(i64::try_from(image.brokers.len()).unwrap_or(i64::MAX)).max(1)
@@ -79,7 +78,7 @@ pub fn auto_created_topic(
         _ => None,
     };
     // With fewer replicas, the default would stop the coordinator whenever a broker restarts.
-    if let Some(key) = min_isr_key.filter(|key| is_set(key) || replication_factor > number(key)) {
+    if let Some(key) = min_isr_key.filter(|key| settings.is_set(key) || replication_factor > number(key)) {
         configs.push(config("min.insync.replicas", number(key).to_string()));
     }
     CreatableTopic {

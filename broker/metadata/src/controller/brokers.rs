@@ -16,6 +16,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::assignment::default_directory;
 use super::liveness::change_dirs;
 use super::partition_change::{PartitionChange, can_lead};
+use super::replication_defaults::{note_default_minimum, settle_default_minimum};
 use super::{ControllerSettings, Decision};
 use crate::config::MIN_INSYNC_REPLICAS;
 use crate::image::{
@@ -143,7 +144,8 @@ pub fn bootstrap_records(image: &ClusterImage, settings: &ControllerSettings<'_>
     ];
     let levels = features
         .map(|(name, feature_level)| r::FeatureLevelRecord { name: name.to_owned(), feature_level }.into());
-    levels.into_iter().chain(min_insync_replicas_records(image, settings)).collect()
+    let minimum = min_insync_replicas_records(image, settings);
+    levels.into_iter().chain(minimum).chain(note_default_minimum(settings)).collect()
 }
 
 /// Sets `min.insync.replicas` for the cluster and removes the values of single brokers, so that leaders and the controller use the
@@ -219,6 +221,7 @@ pub fn register_broker(
             records.push(r::PartitionChangeRecord { partition_id, topic_id: topic.id, ..change }.into());
         }
     }
+    records.extend(settle_default_minimum(&registered, settings));
     Decision { records, reply: next_offset }
 }
 

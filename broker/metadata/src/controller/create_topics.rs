@@ -14,12 +14,14 @@ use super::backlogs::check_backlog;
 use super::holds::check_hold;
 use super::mirrors::check_mirror;
 use super::placement::ReplicaPlacer;
+use super::replication_defaults::default_replication_factor;
 use super::tiering::check_tiering;
 use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX, too_many_partitions};
 use crate::config::{ConfigLayers, ConfigMap, resolve, topic_defs, validate_topic_configs};
 use crate::image::{
-    CLUSTER_METADATA_TOPIC, ClusterImage, PartitionImage, ResourceType, metric_name, partition_record,
+    BrokerImage, CLUSTER_METADATA_TOPIC, ClusterImage, PartitionImage, ResourceType, metric_name,
+    partition_record,
 };
 use crate::record::MetadataRecord;
 
@@ -196,10 +198,19 @@ fn placed_partitions(
         let message = "Number of partitions was set to an invalid non-positive value.";
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     }
-    let or_default = |given: i64, key: &str| if given == -1 { settings.number(image, key) } else { given };
-    let count = or_default(topic.num_partitions.into(), "num.partitions");
-    let replication_factor = or_default(topic.replication_factor.into(), "default.replication.factor");
-    let replication_factor = usize::try_from(replication_factor).unwrap_or_default();
+    let count = match topic.num_partitions {
+        -1 => settings.number(image, "num.partitions"),
+        count => count.into(),
+    };
+    let replication_factor = usize::try_from(topic.replication_factor)
+        .unwrap_or_else(|_| default_replication_factor(image, settings));
+
+    // The default counts brokers that are stopping, so they get replicas like those that have stopped.
+    let is_default = topic.replication_factor == -1 && !settings.is_set("default.replication.factor");
+    let stopping = image.brokers.values().filter(|broker| is_default && broker.in_controlled_shutdown);
+    let image = &stopping.fold(image.clone(), |image, broker| {
+        image.with_broker(BrokerImage { fenced: true, ..BrokerImage::clone(broker) })
+    });
     let mut placer = ReplicaPlacer::new(image, replication_factor, rng).map_err(|reason| {
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)

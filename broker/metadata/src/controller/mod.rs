@@ -25,6 +25,7 @@ mod producer_ids;
 mod quotas;
 mod reassignments;
 mod recovery;
+mod replication_defaults;
 mod resignations;
 mod restore;
 mod restore_checks;
@@ -98,6 +99,7 @@ pub use self::producer_ids::{PRODUCER_ID_BLOCK_LEN, allocate_producer_ids};
 pub use self::quotas::{describe_client_quotas, limit_mutations};
 pub use self::reassignments::{alter_partition_reassignments, list_partition_reassignments};
 pub use self::recovery::{LogEnd, Recovery, ReplicaLog, needs_recovery, recover_partition};
+pub use self::replication_defaults::{grow_internal_topics, growing_topics};
 pub use self::resignations::resign_replicas;
 pub use self::restore::{
     finish_restores, intended_replicas, restorable_topics, restore_cluster, restore_topic, restore_topics,
@@ -308,6 +310,11 @@ impl ControllerSettings<'_> {
     fn value(&self, image: &ClusterImage, key: &str) -> Option<ConfigValue> {
         let layers = image.configs.broker_layers(&self.node_id.to_string(), self.static_configs);
         effective(broker_def(key)?, &layers)
+    }
+
+    /// Whether the node's own configuration has a key.
+    fn is_set(&self, key: &str) -> bool {
+        self.static_configs.contains_key(key)
     }
 
     /// As [`ControllerSettings::value`], for a number with a default.

@@ -73,7 +73,7 @@ pub(super) static NODE: &[ConfigDef] = &[
             rule: "Value must be between 1 and 32767",
             check: |value| value.as_i64().is_some_and(|count| (1..=32_767).contains(&count)),
         },
-        "Default replication factor of new topics.",
+        "Default replication factor of new topics. If you do not set it, it is 3 in a cluster of three or more brokers.",
     ),
     broker("num.partitions", Int, Some("1"), AtLeast(1), "Default number of partitions of new topics."),
     broker(

@@ -176,7 +176,7 @@ pub(super) static SHARE_GROUPS: &[ConfigDef] = &[
         Some("3"),
         AtLeast(1),
         "Replication factor of __share_group_state when it is created. The default is lowered to the number \
-         of brokers, so that a single broker works. A value that you set is not lowered.",
+         of brokers, and the topic grows when there are three. A value that you set is not lowered.",
     ),
     broker(
         "share.coordinator.state.topic.min.isr",

@@ -65,7 +65,7 @@ pub(super) static TRANSACTIONS: &[ConfigDef] = &[
         Some("3"),
         AtLeast(1),
         "Replication factor of __transaction_state when it is created. The default is lowered to the number of \
-         brokers, so that a single broker works. A value that you set is not lowered.",
+         brokers, and the topic grows when there are three. A value that you set is not lowered.",
     ),
     broker(
         "transaction.state.log.segment.bytes",

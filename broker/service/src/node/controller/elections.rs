@@ -70,7 +70,7 @@ pub(super) async fn run(controller: &ActiveController) {
 }
 
 /// The id and the epoch of each broker that is not fenced.
-fn running_brokers(image: &ClusterImage) -> BTreeSet<(i32, i64)> {
+pub(super) fn running_brokers(image: &ClusterImage) -> BTreeSet<(i32, i64)> {
     image.brokers.values().filter(|broker| !broker.fenced).map(|broker| (broker.id, broker.epoch)).collect()
 }
 

@@ -6,6 +6,7 @@ mod channel;
 mod current;
 mod elections;
 mod fetching;
+mod growth;
 mod recovery;
 mod replicas;
 mod sessions;
@@ -21,7 +22,7 @@ pub use self::voters::Wait;
 /// The endpoint type of controllers in DescribeCluster.
 pub const CONTROLLER_ENDPOINTS: i8 = 2;
 
-/// Starts elections while this node is the active controller. Runs until it is cancelled.
+/// Starts elections and grows internal topics while this node is the active controller. Runs until it is cancelled.
 pub async fn run_elections(controller: Arc<ActiveController>) {
-    tokio::join!(biased; elections::run(&controller), recovery::run(&controller));
+    tokio::join!(biased; elections::run(&controller), recovery::run(&controller), growth::run(&controller));
 }
