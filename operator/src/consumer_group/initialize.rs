@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_client::{ClientError, TopicPartition};
-use millrace_metadata::config::{MIRROR_STATE, MirrorState, ShareOffsetReset};
+use millrace_metadata::config::{MIRROR_STATE, MirrorState, SHARE_OFFSET_RESET, ShareOffsetReset};
 use millrace_protocol::ErrorCode;
 
 use super::reset::target_offsets;
@@ -14,7 +14,6 @@ use crate::kafka::groups::{GroupObservation, ShareState, set_start_offsets};
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::problem::Problem;
 
-const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The detail of a promoted mirror's state that has the first offset of its producers in each partition.
 const FINAL_OFFSETS: &str = "final_offsets";
 
@@ -33,24 +32,53 @@ pub fn is_due(group: &GroupObservation) -> bool {
     without_state(group).next().is_some()
 }
 
-/// The offsets by `share.auto.offset.reset`. Partitions and topics that are younger than the group start at their first record.
+/// Splits the partitions that need a start offset into those that are younger than the group, and the others.
+fn added_and_first(
+    monitor: &ClusterMonitor,
+    group: &ValidatedGroup,
+    observation: &GroupObservation,
+) -> (BTreeSet<TopicPartition>, BTreeSet<TopicPartition>) {
+    let with_state =
+        observation.counted().filter(|(_, position)| position.share != Some(ShareState::Missing));
+    let known = BTreeSet::from_iter(with_state.map(|(partition, _)| &partition.topic));
+    without_state(observation)
+        .cloned()
+        .partition(|one| known.contains(&one.topic) || monitor.has_awaited(&group.id, &one.topic))
+}
+
+/// The topics in which the queue has yet to start, and that have records from before `created_ms`, or any without that time.
+pub(super) async fn with_older_records(
+    monitor: &ClusterMonitor,
+    group: &ValidatedGroup,
+    observation: &GroupObservation,
+    created_ms: Option<i64>,
+) -> Result<BTreeSet<Arc<str>>, ClientError> {
+    let (_, first) = added_and_first(monitor, group, observation);
+    let to = created_ms.map_or(ResetTarget::Latest, ResetTarget::Timestamp);
+    let reset = ValidatedReset { id: String::new(), to, topics: None };
+    let first_jobs = target_offsets(monitor.admin(), &reset, &first, observation).await?;
+
+    let older = first_jobs.into_iter().filter(|(partition, offset)| {
+        observation.positions.get(partition).is_some_and(|position| position.start < *offset)
+    });
+    Ok(older.map(|(partition, _)| partition.topic).collect())
+}
+
+/// The offsets by `share.auto.offset.reset`. Without it, and in partitions and topics that are younger than the group, the queue
+/// starts at the first record.
 pub async fn start_offsets(
     monitor: &ClusterMonitor,
     group: &ValidatedGroup,
     observation: &GroupObservation,
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-    let with_state =
-        observation.counted().filter(|(_, position)| position.share != Some(ShareState::Missing));
-    let known = BTreeSet::from_iter(with_state.map(|(partition, _)| &partition.topic));
-    let (added, first): (BTreeSet<_>, BTreeSet<_>) = without_state(observation)
-        .cloned()
-        .partition(|one| known.contains(&one.topic) || monitor.has_awaited(&group.id, &one.topic));
-    let actual = || observation.configs.get(OFFSET_RESET)?.value.as_ref();
-    let configured = group.configs.get(OFFSET_RESET).and_then(Option::as_ref).or_else(actual);
+    let (added, first) = added_and_first(monitor, group, observation);
+    let actual = || observation.configs.get(SHARE_OFFSET_RESET)?.value.as_ref();
+    let configured = group.configs.get(SHARE_OFFSET_RESET).and_then(Option::as_ref).or_else(actual);
     let target = match configured.and_then(|text| ShareOffsetReset::parse(text.trim())) {
-        Some(ShareOffsetReset::Earliest) => ResetTarget::Earliest,
         Some(ShareOffsetReset::ByDuration(ms)) => ResetTarget::Timestamp(now_ms().saturating_sub(ms).max(0)),
-        Some(ShareOffsetReset::Latest) | None => ResetTarget::Latest,
+        Some(ShareOffsetReset::Latest) => ResetTarget::Latest,
+        None if group.configs.contains_key(SHARE_OFFSET_RESET) => ResetTarget::Latest,
+        Some(ShareOffsetReset::Earliest) | None => ResetTarget::Earliest,
     };
     let mut offsets = BTreeMap::new();
     for (partitions, to) in [(added, ResetTarget::Earliest), (first, target)] {

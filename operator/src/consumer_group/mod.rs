@@ -10,6 +10,7 @@ mod mirror;
 pub(crate) mod model;
 mod plan;
 mod pods;
+pub mod queue;
 pub mod reconcile;
 pub mod reset;
 pub mod scale;

@@ -1,7 +1,7 @@
 //! Reconciles ConsumerGroups.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 
 use super::autoscale::Recommendations;
 use super::plan::{self, Now, Observed, Outcome, Report, Target};
+use super::queue::{self, QueueContext, QueueOutcome};
 use super::reset::{self, ResetState};
 use super::scale::{set_replicas, size};
 use super::start::{self, START_UNKNOWN};
@@ -24,15 +25,20 @@ use super::validate::{ValidatedGroup, ValidatedReset, group_id, validate};
 use super::{busy_workers, config, initialize, mirror, pods, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
-use crate::conditions::{MOVED, SCALING_LIMITED, START_KNOWN, has};
+use crate::conditions::{MOVED, SCALING_LIMITED, START_KNOWN, has, is_false};
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::configs::{ConfigChange, operation};
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
-use crate::kafka::monitor::ClusterMonitor;
+use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::objects::GroupScaling;
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ObjectKey, is_deleted};
+
+/// How long a new queue waits for the Topics that are applied together with it.
+const COMPANIONS_WAIT: Duration = Duration::from_secs(5);
+/// When a queue whose setup has failed tries again. The monitor does not watch its default dead-letter topic.
+const SETUP_RETRY: Duration = Duration::from_secs(30);
 
 impl EntityResource for ConsumerGroup {
     type Validated = ValidatedGroup;
@@ -116,12 +122,18 @@ impl EntityResource for ConsumerGroup {
         let (mut observation, mut reset) = (observation?, None);
         reconciler.skip_old_reset(monitor, group, &observation).await?;
         let mut problem = reconciler.set_configs(monitor, group, &mut observation).await?;
+        let is_young = group.is_share
+            && reconciler.created_ms().is_some_and(|ms| now_ms() - ms < COMPANIONS_WAIT.as_millis() as i64);
+        let queue = match problem {
+            None => reconciler.set_up_queue(monitor, group, is_young, &mut observation).await?,
+            Some(_) => QueueOutcome::default(),
+        };
         // The start depends on the configs, and members should not work without them.
         if problem.is_none()
             && initialize::is_due(&observation)
             && !mirror::has_lost_mirror(&reconciler.status, &observation)
         {
-            problem = reconciler.initialize(monitor, group, &mut observation).await?;
+            problem = reconciler.initialize(monitor, group, &queue, &mut observation).await?;
         }
         if let Some(spec) = &group.reset {
             let (state, rejection) = reconciler.reset_offsets(monitor, group, spec, &mut observation).await?;
@@ -130,7 +142,14 @@ impl EntityResource for ConsumerGroup {
             }
             (reset, problem) = (Some(state), problem.or(rejection));
         }
-        let start = reconciler.protect_start(monitor, group, &mut observation).await?;
+        let unknown_start = queue.unknown_start(&observation);
+        let start = match &unknown_start {
+            Some(unknown) => Some(is_false(START_KNOWN, unknown.reason, &unknown.message)),
+            None => reconciler.protect_start(monitor, group, &mut observation).await?,
+        };
+        let setup_check =
+            if is_young { Some(COMPANIONS_WAIT) } else { queue.problem.as_ref().map(|_| SETUP_RETRY) };
+        let problem = problem.or(unknown_start).or(queue.problem);
 
         let (readable, judgement) = (monitor.readable(&observation), monitor.judgement(&group.id));
         let observed = Observed {
@@ -142,7 +161,7 @@ impl EntityResource for ConsumerGroup {
             problem,
             is_lag_constant: monitor.is_lag_constant(&group.id),
             has_refused_consumer: monitor.has_refused_consumer(&group.id),
-            described_topics: reconciler.described_topics(group, &observation),
+            described_topics: reconciler.described_topics(group, is_young, &observation),
             ..Observed::new(reconciler.object, group, &reconciler.status, &observation)
         };
         let (Report { status, events, next_check, load }, failure) =
@@ -151,7 +170,8 @@ impl EntityResource for ConsumerGroup {
 
         reconciler.publish(events).await;
         let wait = reconciler.update_status_rate_limited(status).await?;
-        failure.map_or_else(|| Ok(Action::requeue(wait.map_or(next_check, |wait| wait.min(next_check)))), Err)
+        let next_check = wait.into_iter().chain(setup_check).fold(next_check, Duration::min);
+        failure.map_or_else(|| Ok(Action::requeue(next_check)), Err)
     }
 
     fn deletion_policy(&self) -> Option<DeletionPolicy> {
@@ -299,12 +319,41 @@ impl EntityReconciler<'_, ConsumerGroup> {
         }
         let is_undecided =
             has(&self.status.conditions, START_KNOWN, ConditionStatus::Unknown) && !observation.exists();
-        let created =
-            self.object.creation_timestamp().filter(|_| self.status.group_id.is_none() || is_undecided);
-        let created_ms = created.map(|created| created.0.as_millisecond());
+        let created_ms = self.created_ms().filter(|_| self.status.group_id.is_none() || is_undecided);
         let outcome = start::protect(monitor, group, observation, created_ms, false).await?;
         self.warn_if_new(outcome.condition.as_ref().filter(|start| start.reason == START_UNKNOWN)).await;
         Ok(outcome.condition)
+    }
+
+    fn created_ms(&self) -> Option<i64> {
+        self.object.creation_timestamp().map(|created| created.0.as_millisecond())
+    }
+
+    /// Gives a share group its unset configs and its dead-letter topic. Updates the observation.
+    async fn set_up_queue(
+        &self,
+        monitor: &ClusterMonitor,
+        group: &ValidatedGroup,
+        is_young: bool,
+        observation: &mut Arc<GroupObservation>,
+    ) -> Result<QueueOutcome, ReconcileError> {
+        let context = QueueContext {
+            created_ms: self.created_ms(),
+            is_young,
+            awaits_promotion: has(&self.status.conditions, MOVED, ConditionStatus::False),
+            is_described: &|name| {
+                self.check_topics_in_scope([name].into_iter()).map(|()| self.is_described(name))
+            },
+            dry_run: false,
+        };
+        let outcome = queue::set_up(monitor, group, observation, &context).await?;
+
+        let created = outcome.created.iter().map(|name| format!("topic {name} created"));
+        let changes = Vec::from_iter(created.chain(outcome.changes.iter().map(ToString::to_string)));
+        if !changes.is_empty() {
+            self.event("SetUp", changes.join(", ")).await;
+        }
+        Ok(outcome)
     }
 
     /// Sets the missing start offsets of a share group. Updates the observation, and returns the problem if the brokers
@@ -313,11 +362,13 @@ impl EntityReconciler<'_, ConsumerGroup> {
         &self,
         monitor: &ClusterMonitor,
         group: &ValidatedGroup,
+        queue: &QueueOutcome,
         observation: &mut Arc<GroupObservation>,
     ) -> Result<Option<Problem>, ReconcileError> {
         // Members may have come and gone since the last poll.
         *observation = monitor.group(group.query(), true).await?;
         let mut offsets = initialize::start_offsets(monitor, group, observation).await?;
+        offsets.retain(|partition, _| !queue.undecided.contains(&partition.topic));
         if offsets.is_empty() {
             return Ok(None);
         }
@@ -383,12 +434,20 @@ impl EntityReconciler<'_, ConsumerGroup> {
         }
     }
 
-    fn described_topics(&self, group: &ValidatedGroup, observation: &GroupObservation) -> Vec<String> {
-        let (topics, cluster) = (&self.context.index.topics, self.object.entity().cluster);
-        let named = observation.missing_topics.iter().chain(&group.dead_letter_topic).cloned();
-        named
-            .filter(|name| topics.is_claimed(&KafkaEntity { cluster: cluster.clone(), name: name.clone() }))
-            .collect()
+    /// The missing topics that will soon exist. The operator creates the dead-letter topic of a young queue.
+    fn described_topics(
+        &self,
+        group: &ValidatedGroup,
+        is_young: bool,
+        observation: &GroupObservation,
+    ) -> Vec<String> {
+        let missing = observation.missing_topics.iter().filter(|name| self.is_described(name));
+        let dead_letters = group.dead_letter_topic.iter().filter(|name| is_young || self.is_described(name));
+        missing.chain(dead_letters).cloned().collect()
+    }
+
+    fn is_described(&self, topic: &str) -> bool {
+        self.context.index.topics.is_claimed(&KafkaEntity { name: topic.to_owned(), ..self.object.entity() })
     }
 
     fn with_memory<T>(&self, access: impl FnOnce(&mut Option<Recommendations>) -> T) -> T {

@@ -49,6 +49,7 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     monitor::only_changes_are_reported,
     monitor::record_times_are_read_after_a_poll_has_dropped_the_metadata,
     queues::a_queue_starts_before_its_first_member,
+    queues::a_queue_without_configs_runs_its_jobs_and_keeps_the_failed_ones,
     queues::a_group_of_another_type_is_left_alone,
     scaling::a_reset_can_name_one_partition,
     scaling::partitions_without_a_commit_count_as_lag,

@@ -3,22 +3,27 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_client::{AcknowledgeType, FeatureChange, ShareConsumer, ShareConsumerConfig, ShareRecord};
+use millrace_client::{
+    AcknowledgeType, FeatureChange, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
+};
 use millrace_crds::{ConsumerGroup, GroupAutoscaling};
 use millrace_operator::consumer_group::autoscale::Recommendations;
 use millrace_operator::consumer_group::initialize;
+use millrace_operator::consumer_group::queue::{self as setup, QueueContext, QueueOutcome};
 use millrace_operator::consumer_group::validate::{ValidatedGroup, validate};
 use millrace_operator::entity::EntityResource as _;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::groups::{self, GroupObservation};
-use millrace_operator::kafka::monitor::ClusterMonitor;
+use millrace_operator::kafka::monitor::{ClusterMonitor, now_ms};
 use millrace_operator::kafka::record_times::RecordTimes;
+use millrace_operator::problem::Problem;
 use millrace_tests::{Millrace, until};
 
 use crate::apply::row;
 use crate::fixture::{Fixture, group, topic};
 
 const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
+const START: &str = "share.auto.offset.reset";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn queue(id: &str, topic: &str) -> ValidatedGroup {
@@ -60,8 +65,8 @@ pub(crate) fn a_queue_starts_before_its_first_member(cluster: &Fixture) {
     let workers = queue("workers", "jobs");
     cluster.create("jobs", 1);
     cluster.produce("jobs", 0, 7);
-    let spec =
-        "type: Share, topics: [jobs], deadLetterTopic: dlq.jobs, config: {share.delivery.count.limit: 3}";
+    let spec = "type: Share, topics: [jobs], deadLetterTopic: dlq.jobs, \
+                config: {share.delivery.count.limit: 3, share.auto.offset.reset: latest}";
     let dead_letters = topic("dlq.jobs", &format!("config: {{{ACCEPTS}: true}}"));
     cluster.write(&(dead_letters.clone() + &group("workers", spec)));
     let dry = cluster.dry_run(&[]);
@@ -147,6 +152,107 @@ pub(crate) fn a_group_of_another_type_is_left_alone(cluster: &Fixture) {
     };
     assert_eq!(survives_deletion("Share"), [true, false, false]);
     assert_eq!(survives_deletion("Consumer"), [false, true, false]);
+}
+
+/// A resource that is created now, in a cluster without Topics.
+fn new_resource() -> QueueContext<'static> {
+    let created_ms = Some(now_ms());
+    QueueContext {
+        created_ms,
+        is_young: false,
+        awaits_promotion: false,
+        is_described: &|_| Ok(false),
+        dry_run: false,
+    }
+}
+
+/// The steps of a reconcile that set a queue up and start it.
+fn set_up(cluster: &Fixture, queue: &ValidatedGroup, context: &QueueContext<'_>) -> QueueOutcome {
+    cluster.wait(async {
+        let monitor = ClusterMonitor::start(connect(&cluster.servers).unwrap(), None, Arc::new(|_| {}));
+        let mut seen = monitor.group(queue.query(), true).await.unwrap();
+        let outcome = setup::set_up(&monitor, queue, &mut seen, context).await.unwrap();
+
+        let mut offsets = initialize::start_offsets(&monitor, queue, &seen).await.unwrap();
+        offsets.retain(|partition, _| !outcome.undecided.contains(&partition.topic));
+        if !offsets.is_empty() {
+            assert_eq!(initialize::apply(&monitor, queue, &offsets, &mut seen).await.unwrap(), None);
+        }
+        outcome
+    })
+}
+
+fn changed(outcome: &QueueOutcome) -> Vec<&str> {
+    outcome.changes.iter().map(|change| change.name.as_str()).collect()
+}
+
+pub(crate) fn a_queue_without_configs_runs_its_jobs_and_keeps_the_failed_ones(cluster: &Fixture) {
+    let plain = queue("plain", "mails");
+    cluster.create("mails", 1);
+    let context = QueueContext { created_ms: Some(0), ..new_resource() };
+    cluster.produce("mails", 0, 2);
+    let outcome = set_up(cluster, &plain, &context);
+    assert_eq!((outcome.created.as_deref(), &outcome.problem), (Some("dlq.plain"), &None));
+    assert!(changed(&outcome).contains(&"share.isolation.level"), "{outcome:?}");
+    until_lag(cluster, &plain, 2);
+    until("nothing changes again", || set_up(cluster, &plain, &context).changes.is_empty().then_some(()));
+
+    let config = ShareConsumerConfig::new(&cluster.servers, "plain");
+    let mut member = cluster.wait(async { ShareConsumer::new(config, ["mails"]).unwrap() });
+    let records = until("the member has the jobs", || {
+        Some(cluster.wait(member.poll(Duration::from_millis(200))).unwrap())
+            .filter(|records| !records.is_empty())
+    });
+    let rejections = records.iter().map(|record| (record, AcknowledgeType::Reject));
+    assert!(cluster.wait(async { member.acknowledge(rejections).await }).iter().all(Result::is_ok));
+    cluster.wait(member.close(TIMEOUT)).unwrap();
+    let letters = queue("audit", "dlq.plain");
+    until("both jobs are dead letters", || {
+        observe(cluster, &letters).positions.values().any(|position| position.end == 2).then_some(())
+    });
+}
+
+fn a_queue_on_older_records_waits_for_the_choice_of_its_start(cluster: &Fixture) {
+    let late = queue("late-comer", "history");
+    cluster.create("history", 1);
+    cluster.produce("history", 0, 3);
+    let context = QueueContext { created_ms: Some(now_ms() + 1), ..new_resource() };
+    let outcome = set_up(cluster, &late, &context);
+    let seen = observe(cluster, &late);
+    assert_eq!(outcome.unknown_start(&seen).map(|problem| problem.reason), Some("StartUnknown"));
+    assert!(!seen.exists() && !changed(&outcome).contains(&START), "{outcome:?}");
+
+    // As a reset does, or a queue of an earlier version.
+    let offsets = [(TopicPartition::new("history", 0), 2)].into();
+    cluster.wait(groups::set_start_offsets(&cluster.admin, &late.id, &offsets)).unwrap();
+    assert_eq!(outcome.unknown_start(&until_lag(cluster, &late, 1)), None);
+    assert_eq!(changed(&set_up(cluster, &late, &context)), [START]);
+    until_lag(cluster, &late, 1);
+}
+
+fn a_dead_letter_topic_is_created_only_if_it_is_free(cluster: &Fixture) {
+    cluster.create("tasks", 1);
+    let with = |name: &str, is_described: &(dyn Fn(&String) -> Result<bool, Problem> + Sync)| {
+        let outcome =
+            set_up(cluster, &queue(name, "tasks"), &QueueContext { is_described, ..new_resource() });
+        let is_named = changed(&outcome).contains(&"errors.deadletterqueue.topic.name");
+        (is_named, outcome.created, outcome.problem.map(|problem| problem.reason))
+    };
+    let refused = (false, None, Some("DeadLettersNotReady"));
+
+    assert_eq!(with("described", &|_| Ok(true)), (true, None, None));
+    assert_eq!(with("tenant", &|_| Err(Problem::new("NotAllowed", "no"))), refused);
+    cluster.create("dlq.foreign", 1);
+    assert_eq!(with("foreign", &|_| Ok(false)), refused);
+    assert_eq!(cluster.configs("dlq.foreign"), [""; 0]);
+}
+
+#[test]
+fn setup() {
+    let broker = Millrace::start(&[]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    a_queue_on_older_records_waits_for_the_choice_of_its_start(&cluster);
+    a_dead_letter_topic_is_created_only_if_it_is_free(&cluster);
 }
 
 fn a_topic_that_was_missing_starts_at_its_first_record(cluster: &Fixture) {

@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import pytest
 
@@ -14,6 +15,11 @@ pytestmark = pytest.mark.long
 WORKERS = 20
 DEADLINE_S = 240
 ACCEPTS = {"errors.deadletterqueue.group.enable": True}
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+SAFE = {
+    "share.auto.offset.reset": "earliest", "share.isolation.level": "read_committed", "share.retry.backoff.ms": "1000",
+    "errors.deadletterqueue.copy.record.enable": "true",
+}  # fmt: skip
 CLUSTER = json.dumps({
     "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"},
     "spec": {
@@ -100,9 +106,6 @@ def test_configs_dead_letters_reset_and_deletion(kafka, operator):
     spec = {"type": "Share", "topics": ["mails"], "deletionPolicy": "Delete"}
     limit, dead_letters = {"config": {"share.delivery.count.limit": 3}}, {"deadLetterTopic": "dlq.mails"}
     kafka.apply("\n".join([topic("mails", partitions=1), group("senders", **spec, **limit, **dead_letters, maxLag={"records": 2})]))
-    kafka.wait_condition("consumergroup senders", "DeadLettersReady", "False", "TopicNotFound")
-    kafka.wait_condition("consumergroup senders", "Ready", "False", "DeadLettersNotReady")
-    kafka.apply(topic("dlq.mails", partitions=1, config=ACCEPTS))
     kafka.wait_ready("consumergroup/senders")
     assert re.search(r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$', metrics(operator), re.MULTILINE)
 
@@ -112,17 +115,36 @@ def test_configs_dead_letters_reset_and_deletion(kafka, operator):
     assert kafka.tool("kafka-console-consumer --topic dlq.mails --from-beginning --max-messages 3").split() == ["a", "b", "c"]
     wait_status(kafka, "senders", lagRecords=0, members=0)
 
-    kafka.tool("kafka-configs --alter --entity-type groups --entity-name senders --add-config share.isolation.level=read_committed")
+    kafka.tool("kafka-configs --alter --entity-type groups --entity-name senders --add-config share.isolation.level=read_uncommitted")
     kafka.apply(group("senders", **spec, offsetReset={"id": "again", "to": {"shiftBy": -2}}))
     kafka.wait_condition("consumergroup senders", "OffsetsReset", "True", "Done")
     assert "managedConfig" not in wait_status(kafka, "senders", lagRecords=2)
-    assert configs(kafka, "senders") == {"share.isolation.level": "read_committed"}
+    expected = SAFE | {"share.isolation.level": "read_uncommitted", DEAD_LETTER_TOPIC: "dlq.senders"}
+    until("the removed configs have their defaults", lambda: expected.items() <= configs(kafka, "senders").items(), DEADLINE_S)
+    assert "share.delivery.count.limit" not in configs(kafka, "senders")
     assert kafka.tool("kafka-console-share-consumer --topic mails --group senders --max-messages 2").split() == ["b", "c"]
     wait_status(kafka, "senders", lagRecords=0, members=0)
 
     kafka.kubectl("delete consumergroup senders --timeout=60s")
     assert "senders" not in kafka.tool("kafka-share-groups --list").split()
     assert configs(kafka, "senders") == {}
+
+
+def test_a_queue_on_older_records_waits_for_the_choice_of_its_start(kafka):
+    kafka.apply(topic("history", partitions=1))
+    kafka.wait_ready("topic/history")
+    kafka.produce("history", "a", "b")
+    # The creation time of a resource has whole seconds.
+    produced = time.time()
+    until("the records are older than a new resource", lambda: time.time() > produced + 1)
+    kafka.apply(group("late", type="Share", topics=["history"]))
+    kafka.wait_condition("consumergroup late", "StartKnown", "False", "StartUnknown")
+    kafka.wait_condition("consumergroup late", "Ready", "False", "StartUnknown")
+
+    kafka.apply(group("late", type="Share", topics=["history"], config={"share.auto.offset.reset": "earliest"}))
+    kafka.wait_ready("consumergroup/late")
+    wait_status(kafka, "late", lagRecords=2)
+    assert configs(kafka, "late") == SAFE | {DEAD_LETTER_TOPIC: "dlq.late"}
 
 
 def test_a_group_of_another_type_is_not_deleted(kafka):

@@ -139,7 +139,9 @@ def test_each_route_needs_the_permissions_of_a_kafka_client(secured):
     everywhere(app, 200, "/topics/work/partitions/0/records?offset=0", method="GET")
     assert app.call("/queues/foreign/receive", {"topic": "work"})[0] == 403
     assert app.call("/queues/foreign?topic=work", method="GET")[0] == 403
-    [job] = app.ok(*receive)["records"]
+    assert "ALTER_CONFIGS" in app.call(*receive)[1]["message"]
+    secured.ok("/queues/work", {"topic": "work"}, method="PUT")
+    [job] = until(lambda: app.call(*receive)[1].get("records"))
     everywhere(app, 200, "/queues/work?topic=work", method="GET")
 
     app.ok("/queues/work", {"topic": "work"}, method="PUT")
@@ -162,7 +164,8 @@ def test_the_settings_of_a_queue_need_the_permission_to_describe_them(secured):
 
     user, name, limit = new_user(secured, "curious"), "errors.deadletterqueue.topic.name", {"share.delivery.count.limit": "3"}
     settings = {name: "dlq.secret", **limit}
-    assert secured.ok("/queues/hidden", {"topic": "t", "config": settings}, method="PUT") == {"config": settings}
+    stored = secured.ok("/queues/hidden", {"topic": "t", "config": settings}, method="PUT")
+    assert settings.items() <= stored["config"].items()
     acl(secured, "--add", "curious", "Read", "--topic", "t", "--group", "hidden")
     everywhere(user, 200, "/queues/hidden", {"topic": "t"}, method="PUT")
     # This is what the Python worker sends at each start.
@@ -174,11 +177,12 @@ def test_the_settings_of_a_queue_need_the_permission_to_describe_them(secured):
     assert "dead-letter topic" in put()[1]["message"] and "secret" not in put()[1]["message"]
     secured.ok("/queues/hidden", {"topic": "t"}, method="PUT")
     acl(secured, "--add", "curious", "DescribeConfigs", "--group", "hidden")
-    until(lambda: put() == (200, {"config": settings}))
+    until(lambda: put() == (200, stored))
 
 
 def test_a_waiting_worker_gets_no_job_after_its_permission_ends(secured):
     worker = new_user(secured, "worker")
+    secured.ok("/queues/wait", {"topic": "wait"}, method="PUT")
     secured.ok("/topics/wait", records("before"))
     acl(secured, "--add", "worker", "Read", "--topic", "wait", "--group", "wait")
     [job] = until(lambda: worker.call("/queues/wait/receive", {"topic": "wait"}, broker=0)[1].get("records"))
@@ -194,6 +198,7 @@ def test_a_waiting_worker_gets_no_job_after_its_permission_ends(secured):
 @pytest.mark.parametrize(("name", "command"), [("deleted", "delete --yes"), ("rotated", "create --replace")])
 def test_a_revoked_password_ends_its_requests_on_every_broker(secured: Cluster, name: str, command: str) -> None:
     worker, receive = new_user(secured, name), f"/queues/{name}/receive"
+    secured.ok(f"/queues/{name}", {"topic": name}, method="PUT")
     secured.ok(f"/topics/{name}", records("before"))
     acl(secured, "--add", name, "All", "--topic", name, "--group", name)
     [job] = until(lambda: worker.call(receive, {"topic": name})[1].get("records"))
@@ -217,6 +222,7 @@ def test_a_revoked_password_ends_its_requests_on_every_broker(secured: Cluster, 
 
 def test_a_quota_limits_only_its_user(secured):
     user = new_user(secured, "greedy")
+    secured.ok("/queues/greedy", {"topic": "t"}, method="PUT")
     acl(secured, "--add", "greedy", "All", "--topic", "t", "--group", "greedy")
     everywhere(user, 200, READ, method="GET")
     for name, rate in [("admin", 10**9), (None, 1000)]:

@@ -85,7 +85,7 @@ def test_manifests_leave_a_mirror_and_its_queue_alone(source: Commands, target: 
     code, output = apply("ConsumerGroup", type="Share", topics=["applied"])
     assert code == 0 and "NotMoved" in output and "start offsets" not in output, output
     target.run("mirror promote applied --force --yes")
-    assert "start offsets" in apply("ConsumerGroup", type="Share", topics=["applied"])[1]
+    assert "start offsets" in apply("ConsumerGroup", type="Share", topics=["applied"], config={"share.auto.offset.reset": "latest"})[1]
 
     target.run("topics save applied applied.jsonl")
     assert "mirror." not in (target.directory / "applied.jsonl").read_text()

@@ -85,7 +85,7 @@ def test_a_queue_without_members_and_without_its_dead_letter_topic(broker, prome
     assert shown()["Oldest unfinished record"][0] > 2
     assert "MillraceJobsFailed" not in prometheus.firing()
 
-    millrace(broker, "consume", "jobs", "--queue", "workers", "--reject", "--count", "3")
+    millrace(broker, "kafka-console-share-consumer", "--topic", "jobs", "--group", "workers", "--reject", "--max-messages", "3")
     prometheus.wait_firing(waiting)
     wait_shown({"Waiting dead letters": [3], "Records in progress": [0]})
     millrace(broker, "kafka-topics", "--create", "--topic", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")

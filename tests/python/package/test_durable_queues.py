@@ -223,6 +223,7 @@ def test_a_pipe_finishes_only_the_jobs_that_are_read(broker: Any) -> None:
 def test_the_status_of_a_command_decides_about_its_job(broker: Any) -> None:
     jobs = Jobs(broker, "jobs")
     jobs.add(3, "grüße-")
+    jobs.shell("millrace config set group $Q share.retry.backoff.ms=0")
     assert "cannot start" in jobs.shell("millrace consume $Q --queue $Q --exec no-such-program", 1).stderr
     script = 'job=$(cat); echo "$job/$MILLRACE_JOB_ATTEMPT"; test $job != grüße-2'
     done = jobs.shell(f"millrace consume $Q --queue $Q --until-end --exec '{script}'", 1)
@@ -306,7 +307,7 @@ def test_the_job_of_a_killed_command_returns_also_without_renewals() -> None:
         jobs.add(1)
         jobs.shell("exec millrace consume $Q --queue $Q --exec 'kill -9 $PPID'", -9)
         jobs.shell("millrace config set group $Q share.renew.acknowledge.enable=false")
-        jobs.shell("millrace config unset group $Q errors.deadletterqueue.topic.name")
+        jobs.shell("millrace config set group $Q errors.deadletterqueue.topic.name=")
         done = jobs.shell("millrace consume $Q --queue $Q --count 1 --exec 'echo $MILLRACE_JOB_ATTEMPT; false'", 1)
         assert done.stdout == "2\n" and "has no dead-letter topic" in done.stderr
 

@@ -8,7 +8,7 @@ import pytest
 from harness.broker import Broker
 from harness.ports import free_port
 from harness.waiting import until
-from http_api.support import DEAD_LETTERS, Api
+from http_api.support import Api
 
 from .support import Commands, allow, secure
 
@@ -39,13 +39,13 @@ def test_the_http_api_creates_the_same_topics(single: Commands, new_broker: Call
     shop = Commands(new_broker("same-queues", **{"http.api.listen": f"127.0.0.1:{api.ports[0]}"}).start())
     settings = lambda topic: sorted(line.split()[0] for line in shop.out(f"kafka-configs --describe --topic {topic}").splitlines()[1:])
     shop.run("queues create mails")
-    api.ok("/queues/jobs", {"topic": "jobs", "config": DEAD_LETTERS}, method="PUT")
+    api.ok("/queues/jobs", {"topic": "jobs"}, method="PUT")
     assert "retention.bytes=-1" in settings("jobs")
     assert settings("jobs") == [setting.replace("mails", "jobs") for setting in settings("mails")]
     assert settings("dlq.jobs") == settings("dlq.mails")
 
     shop.run("topics create videos --config max.message.bytes=5000000")
-    api.ok("/queues/videos", {"topic": "videos", "config": {"errors.deadletterqueue.topic.name": "dlq.videos"}}, method="PUT")
+    api.ok("/queues/videos", {"topic": "videos"}, method="PUT")
     assert "max.message.bytes=5000000" in settings("dlq.videos")
 
 
@@ -53,7 +53,8 @@ def test_an_existing_topic_changes_after_a_confirmation_and_a_repetition_changes
     create = "queues create Drucker-Büro --topic prints"
     single.run("topics create prints -c retention.bytes=1GiB -c max.message.bytes=5000000")
     single.run("produce prints", "first\n")
-    assert "with --topic and --dead-letters" in single.error(create)
+    assert "with --topic and --dead-letters" in single.error("queues create Drucker-Büro")
+    assert "would create topic 'dlq.Drucker-B-ro'" in single.out(f"{create} --dry-run")
     assert "would create topic 'dlq.prints'" in single.out(f"{create} --dead-letters dlq.prints --dry-run")
     assert "retention.queue=Drucker-Büro retention.bytes=-1 on topic 'prints'?" in single.error(f"{create} --dead-letters dlq.prints", 2)
     assert "dlq.prints" not in single.out("topics list")

@@ -39,10 +39,9 @@ class Queue:
     def __init__(self, cluster: Commands, name: str, jobs: int, dead_letter_topic: str | None = None) -> None:
         self.broker, self.name = cluster.broker, name
         cluster.run(f"topics create {name} --assign 1/2/3")
-        settings = "share.record.lock.duration.ms=900000"
+        settings = f"share.record.lock.duration.ms=900000 errors.deadletterqueue.topic.name={dead_letter_topic or ''}"
         if dead_letter_topic:
             cluster.run(f"topics create {dead_letter_topic} --if-not-exists --assign 2 --config errors.deadletterqueue.group.enable=true")
-            settings += f" errors.deadletterqueue.topic.name={dead_letter_topic} errors.deadletterqueue.copy.record.enable=true"
         cluster.run(f"config set group {name} {settings}")
         records = ({"partition": number % 3, "value": json.dumps({"to": "Müller 支付", "text": "x" * 7000})} for number in range(jobs))
         cluster.run(f"produce {name} --format json", "".join(json.dumps(record) + "\n" for record in records))

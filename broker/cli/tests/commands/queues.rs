@@ -20,6 +20,9 @@ fn describe(broker: &Broker, group: &str) -> Value {
 fn records_are_accepted_released_and_rejected() {
     each_broker(|broker| {
         prepare(broker, "jobs");
+        if broker.name == "Millrace" {
+            broker.run("config set group jobs-workers share.retry.backoff.ms=0").ok();
+        }
         let consume = |options: &str| broker.run(&format!("consume jobs --queue jobs-workers {options}"));
         assert_eq!(consume("-n 2 -f %v").ok(), "01");
         assert_eq!(consume("-n 1 -f %v --reject").ok(), "2");

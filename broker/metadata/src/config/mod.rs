@@ -7,6 +7,7 @@ mod group_config;
 mod hold;
 mod lookup;
 mod mirror;
+mod queue_setup;
 #[cfg(test)]
 mod reference;
 mod resolve;
@@ -33,10 +34,15 @@ pub use lookup::{
     listener_key, misspelled_broker_key, nearest_name, own_topic_defs, topic_def, topic_defs,
 };
 pub use mirror::{MIRROR_SOURCE, MIRROR_STATE, MirrorPhase, MirrorState, is_mirror_key};
+pub use queue_setup::{
+    DEAD_LETTER_PREFIX, DeadLetterSupport, dead_letter_prefix_or_default, default_dead_letter_topic,
+    queue_defaults, suits_kafka,
+};
 pub use resolve::{ConfigLayers, ConfigMap, ConfigSource, Resolved, SynonymValue, effective, resolve};
 pub use share_config::{
-    DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, ShareGroupConfig,
-    ShareGroupDefaults, ShareOffsetReset, accepts_dead_letters, group_def, group_defs,
+    DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, SHARE_ISOLATION_LEVEL,
+    SHARE_OFFSET_RESET, SHARE_RETRY_BACKOFF, ShareGroupConfig, ShareGroupDefaults, ShareOffsetReset,
+    accepts_dead_letters, group_def, group_defs,
 };
 pub use table::{BACKUP_ENABLE, CREATOR_NAMESPACE, RESTORE_FROM, RESTORE_SKIP_DAMAGED, sasl_key};
 pub use tiering::Tiering;

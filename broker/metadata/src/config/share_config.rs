@@ -14,11 +14,14 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 /// The setting of a topic that lets share groups write dead letters to it.
 pub const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The setting of a group that says where it starts in a new topic.
+pub const SHARE_OFFSET_RESET: &str = "share.auto.offset.reset";
+/// The setting of a group that hides the records of open and aborted transactions.
+pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
+/// The setting of a group for the pause before a job's second attempt.
+pub const SHARE_RETRY_BACKOFF: &str = "share.retry.backoff.ms";
 
-const OFFSET_RESET: &str = "share.auto.offset.reset";
-const ISOLATION_LEVEL: &str = "share.isolation.level";
 const RENEW: &str = "share.renew.acknowledge.enable";
-const RETRY_BACKOFF: &str = "share.retry.backoff.ms";
 const SIZE_MAX: &str = "group.share.max.size";
 const SESSIONS_MAX: &str = "group.share.max.share.sessions";
 
@@ -74,7 +77,7 @@ const fn group(
 
 static GROUP_DEFS: &[ConfigDef] = &[
     group(
-        OFFSET_RESET,
+        SHARE_OFFSET_RESET,
         ConfigType::String,
         "latest",
         Custom {
@@ -84,7 +87,7 @@ static GROUP_DEFS: &[ConfigDef] = &[
         "Where a share group starts in a partition that it has not read before.",
     ),
     group(
-        ISOLATION_LEVEL,
+        SHARE_ISOLATION_LEVEL,
         ConfigType::String,
         "read_uncommitted",
         OneOf(&["read_committed", "read_uncommitted"]),
@@ -92,7 +95,7 @@ static GROUP_DEFS: &[ConfigDef] = &[
     ),
     group(RENEW, Boolean, "true", Any, "Whether the members of a share group may renew their locks."),
     group(
-        RETRY_BACKOFF,
+        SHARE_RETRY_BACKOFF,
         Int,
         "0",
         Between(0, 3_600_000),
@@ -310,7 +313,7 @@ impl ShareGroupDefaults {
             self.bounds.with(&SHARE_GROUP_KEYS, own);
         let value = |name: &str| own.get(name).and_then(|text| group_def(name)?.parse(text).ok());
         let text = |name: &str| own.get(name).map_or("", |text| text.trim());
-        let retry_backoff_ms = value(RETRY_BACKOFF).and_then(|value| value.as_i64()?.try_into().ok());
+        let retry_backoff_ms = value(SHARE_RETRY_BACKOFF).and_then(|value| value.as_i64()?.try_into().ok());
         ShareGroupConfig {
             session_timeout_ms,
             heartbeat_interval_ms,
@@ -318,8 +321,9 @@ impl ShareGroupDefaults {
             record_lock_duration_ms: lock_ms,
             delivery_count_limit: deliveries.try_into().unwrap_or(i16::MAX),
             record_locks_max: locks.try_into().unwrap_or_default(),
-            offset_reset: ShareOffsetReset::parse(text(OFFSET_RESET)).unwrap_or(ShareOffsetReset::Latest),
-            reads_committed: text(ISOLATION_LEVEL) == "read_committed",
+            offset_reset: ShareOffsetReset::parse(text(SHARE_OFFSET_RESET))
+                .unwrap_or(ShareOffsetReset::Latest),
+            reads_committed: text(SHARE_ISOLATION_LEVEL) == "read_committed",
             allows_renewal: value(RENEW) != Some(ConfigValue::Boolean(false)),
             retry_backoff_ms: retry_backoff_ms.unwrap_or(0),
             dead_letter_topic: Some(text(DEAD_LETTER_TOPIC))
@@ -372,10 +376,10 @@ mod tests {
             ("share.delivery.count.limit", "1", "Value must be at least 2"),
             ("share.record.lock.duration.ms", "14999", "group.share.min.record.lock.duration.ms"),
             ("share.partition.max.record.locks", "4001", "group.share.max.partition.max.record.locks"),
-            (ISOLATION_LEVEL, "READ_COMMITTED", "must be one of"),
-            (OFFSET_RESET, "none", "must be earliest, latest or by_duration"),
+            (SHARE_ISOLATION_LEVEL, "READ_COMMITTED", "must be one of"),
+            (SHARE_OFFSET_RESET, "none", "must be earliest, latest or by_duration"),
             (RENEW, "yes", "either true or false"),
-            (RETRY_BACKOFF, "-1", "at least 0"),
+            (SHARE_RETRY_BACKOFF, "-1", "at least 0"),
             (DEAD_LETTER_TOPIC, " __consumer_offsets", "must not start with '__'"),
         ] {
             let error = ShareGroupDefaults::default().validate(&own(&[(name, value)])).unwrap_err();

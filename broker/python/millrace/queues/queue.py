@@ -44,7 +44,7 @@ class Queue:
 
     A job that fails waits for `retry_delay` seconds, and twice as long after each further failure, up to an hour. After
     its last attempt it goes to the topic `dlq.NAME`, unless the group has another dead-letter topic. `attempts` changes the
-    group's limit. With `create=False`, the topics and the group's settings are left to an administrator.
+    group's limit. With `create=False`, the queue is not set up before its first worker, and gets no `attempts`.
     """
 
     def __init__(
@@ -116,13 +116,7 @@ class Queue:
     def definition(self) -> dict[str, object]:
         """The body of the request that creates the queue."""
         config = {} if self.attempts is None else {"share.delivery.count.limit": str(self.attempts)}
-        # They do not replace what an administrator has set.
-        defaults = {
-            "share.auto.offset.reset": "earliest",
-            "errors.deadletterqueue.topic.name": f"dlq.{self.name}",
-            "errors.deadletterqueue.copy.record.enable": "true",
-        }
-        return {"topic": self.topic, "config": config, "defaults": defaults}
+        return {"topic": self.topic, "config": config}
 
     def delay_after(self, attempt: int) -> float:
         """The seconds between this failed attempt and the next one."""

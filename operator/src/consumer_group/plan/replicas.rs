@@ -131,6 +131,7 @@ fn scale(
     match start_known {
         // The first member waits for the decision, because it could skip records.
         Some(ConditionStatus::Unknown) if !seen.exists() => replicas = replicas.min(current),
+        Some(ConditionStatus::False) if observed.group.is_share => replicas = replicas.min(current),
         // Records that arrive while there is no member could be skipped.
         Some(ConditionStatus::Unknown | ConditionStatus::False) => replicas = replicas.max(1),
         _ => {}

@@ -258,6 +258,12 @@ fn a_reset_gets_no_new_members_and_may_stop_the_others() {
 }
 
 #[test]
+fn a_queue_gets_no_worker_while_its_start_is_unknown() {
+    let unknown = || case(0, 500).without_commits(Some(ConditionStatus::False));
+    assert_eq!([change("", unknown()), change("type: Share", unknown())], [Some(1), None]);
+}
+
+#[test]
 fn workers_that_hold_a_job_stay() {
     let shrunk = |busy_workers| {
         let mut operator = scaled("type: Share");

@@ -18,7 +18,7 @@ use crate::commands::groups::share::share_offsets;
 use crate::commands::position::selected_partitions;
 use crate::commands::screen::Screen;
 use crate::commands::session::Session;
-use crate::commands::units;
+use crate::commands::{queues, units};
 use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
 
@@ -75,7 +75,10 @@ pub(super) async fn run(
         properties.insert("share.acquire.mode".to_owned(), "record_limit".to_owned());
     }
     let config = config(super::without_topic_creation(properties))?;
-    let topics = args.topics.iter().map(|selection| selection.topic.clone());
+    let names = Vec::from_iter(args.topics.iter().map(|selection| selection.topic.as_str()));
+    queues::set_up(session, group, &names, screen).await?;
+
+    let topics = names.into_iter().map(str::to_owned);
     let mut consumer = match args.exec {
         Some(_) => ShareConsumer::with_stored_locks(config, topics.collect())?,
         None => ShareConsumer::new(config, topics)?,

@@ -108,17 +108,20 @@ fn requests_of_new_member(line: &Line) -> impl Fn(i32) -> ShareGroupHeartbeatReq
 /// The error for the workers, if joining again would not help.
 fn refusal(group: &str, failure: &Failure) -> Option<Failure> {
     match failure.code {
-        ErrorCode::GROUP_ID_NOT_FOUND => {
-            let message = format!(
-                "queue: {group} is a group of Kafka consumers. Give the queue another name, or delete that group."
-            );
-            Some(Failure::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message))
-        }
+        ErrorCode::GROUP_ID_NOT_FOUND => Some(of_consumers(group)),
         ErrorCode::GROUP_MAX_SIZE_REACHED | ErrorCode::INVALID_REQUEST | ErrorCode::BROKER_NOT_AVAILABLE => {
             Some(failure.clone())
         }
         _ => None,
     }
+}
+
+/// The error for a queue with the name of a consumer group.
+pub(super) fn of_consumers(group: &str) -> Failure {
+    let message = format!(
+        "queue: {group} is a group of Kafka consumers. Give the queue another name, or delete that group."
+    );
+    Failure::new(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, message)
 }
 
 async fn heartbeat(

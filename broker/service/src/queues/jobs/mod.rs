@@ -96,10 +96,11 @@ impl Jobs {
         })
     }
 
-    /// Joins a group, unless this broker is its member already. It needs READ on the group and the topic.
+    /// Sets a queue up and joins it, unless this broker is its member already. It needs READ on the group and the topic.
     ///
     /// # Errors
-    /// The topic does not exist and is not created, the group is of another kind, or its coordinator is not available.
+    /// The topic does not exist and is not created, the group is of another kind, its coordinator is not available, or a new
+    /// queue cannot get its dead letters.
     pub async fn open<'a>(
         self: &'a Arc<Self>,
         sender: &'a Sender,
@@ -108,7 +109,11 @@ impl Jobs {
     ) -> Result<OpenQueue<'a>, Failure> {
         self.check_group(sender, Operation::READ, group)?;
         sender.check_topic(Operation::READ, topic)?;
-        self.service.use_topic(sender, topic).await?;
+        let is_member = self.lines.lock().contains_key(&(group.to_owned(), topic.to_owned()));
+        if !is_member || self.service.topic(topic).is_err() {
+            Box::pin(self.set_up_for_worker(sender, group, topic)).await?;
+        }
+
         let queue = OpenQueue { jobs: self, sender, line: self.line(group, topic)? };
         timeout(AVAILABLE_MAX, queue.line.joined())
             .await

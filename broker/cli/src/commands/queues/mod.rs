@@ -1,19 +1,25 @@
 //! `millrace queues create`: a share group that starts at the first job, keeps unfinished jobs, and has dead letters. It checks
-//! all changes before it makes the first, and a second run changes nothing.
+//! all changes before it makes the first, and a second run changes nothing. `consume --queue` makes the changes that leave
+//! existing topics alone.
+
+mod worker;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, value_parser};
 use millrace_client::{
-    AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
+    AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ListGroupsOptions, NewTopic, ResourceKind,
 };
 use millrace_metadata::config::{
-    BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, QueueTopic, RETENTION_QUEUE,
+    BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, DeadLetterSupport, MIRROR_STATE, QueueTopic,
+    RETENTION_QUEUE, SHARE_ISOLATION_LEVEL, SHARE_OFFSET_RESET, dead_letter_prefix_or_default,
+    default_dead_letter_topic, queue_defaults,
 };
 use millrace_metadata::image::SHARE_VERSION;
 use millrace_protocol::groups::GroupKind;
 use serde_json::json;
 
+pub(super) use self::worker::set_up;
 use super::failure::Failure;
 use super::groups::reset::{check_members, commit};
 use super::groups::share::{dead_letter_prefix, start_offsets};
@@ -23,8 +29,6 @@ use super::session::{RetryLimit, Session, has_leaders, partitions_of, wait_until
 use super::target::{AGAIN, find, value};
 use super::{Connected, completion, units};
 use crate::io::Io;
-
-const START: &str = "share.auto.offset.reset";
 
 /// The arguments of `millrace queues`.
 #[derive(Debug, Clone, Args)]
@@ -146,8 +150,7 @@ async fn run(session: &Session, args: QueuesArgs, screen: &mut Screen<'_>) -> Re
 }
 
 async fn check_group(session: &Session, queue: &str) -> Result<(), Failure> {
-    let (features, _) = session.admin().describe_features().await?;
-    if !features.iter().any(|feature| feature.name == SHARE_VERSION && feature.level >= 2) {
+    if share_version(session).await? < 2 {
         return Err(Failure::new("this cluster has no queues with dead letters").hint(format!(
             "upgrade all brokers, and run `millrace kafka-features upgrade --feature {SHARE_VERSION}=2`"
         )));
@@ -161,22 +164,26 @@ async fn check_group(session: &Session, queue: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+async fn share_version(session: &Session) -> Result<i16, Failure> {
+    let (features, _) = session.admin().describe_features().await?;
+    Ok(features.iter().find(|feature| feature.name == SHARE_VERSION).map_or(0, |feature| feature.level))
+}
+
 async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> Result<Plan, Failure> {
     let queue = args.queue.as_str();
-    let group = ConfigResource { kind: ResourceKind::Group, name: queue.to_owned() };
-    let mut own = describe(session, &group).await?;
-    own.retain(|entry| entry.source == ConfigSource::DynamicGroup);
+    let own = own_settings(session, queue).await?;
 
     let topic = match &args.topic {
         Some(topic) => topic.clone(),
         None => default_topic(session, queue).await?,
     };
     let topic = topic.as_str();
-    let prefix = if session.may_describe_cluster() { dead_letter_prefix(session).await } else { None };
-    let default_prefix = prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or("dlq.");
+    let prefix = known_prefix(session).await;
+    let default_prefix = dead_letter_prefix_or_default(prefix.as_deref().unwrap_or_default());
     let current = value(&own, DEAD_LETTER_TOPIC).map(str::trim).filter(|name| !name.is_empty());
     let dead_letters = args.dead_letters.as_deref().or(current);
-    let dead_letters = dead_letters.map_or_else(|| format!("{default_prefix}{queue}"), str::to_owned);
+    let dead_letters =
+        dead_letters.map_or_else(|| default_dead_letter_topic(queue, default_prefix), str::to_owned);
     if dead_letters == topic || prefix.as_deref().is_some_and(|prefix| !dead_letters.starts_with(prefix)) {
         return Err(Failure::usage(format!("'{dead_letters}' cannot be the dead-letter topic")).hint(format!(
             "pass --dead-letters with a name that starts with '{default_prefix}' and differs from the topic of the jobs"
@@ -190,10 +197,8 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
 
     let of_jobs = existing_settings(session, topic).await?;
     let entries = of_jobs.as_deref().unwrap_or_default();
-    if own.is_empty()
-        && value(entries, millrace_metadata::config::MIRROR_STATE).is_some_and(|state| !state.is_empty())
-    {
-        screen.warn(format!("'{topic}' has mirrored records, so the queue repeats the jobs that were finished at the source; to skip all present jobs, run `millrace groups reset {queue} --queue --topic {topic} --to latest`"));
+    if own.is_empty() {
+        warn_if_mirrored(queue, topic, entries, screen);
     }
     if let Some(other) = other_queue(entries, queue)
         && value(entries, "retention.ms") != Some("-1")
@@ -205,32 +210,52 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
     let of_dead_letters = existing_settings(session, &dead_letters).await?;
     let for_dead_letters = QueueTopic::DeadLetters(value(entries, "max.message.bytes"));
 
-    let mut for_group = vec![(DEAD_LETTER_TOPIC, dead_letters.as_str())];
-    for (key, safe, risk) in [
-        (START, "earliest", "can miss existing jobs"),
-        (DEAD_LETTER_COPY, "true", "copies no jobs into its dead letters"),
+    let mut safe = queue_defaults(queue, &[topic], DeadLetterSupport::On(default_prefix), |_| false);
+    for (key, risk) in [
+        (SHARE_OFFSET_RESET, "can miss existing jobs"),
+        (SHARE_ISOLATION_LEVEL, "runs the jobs of aborted transactions"),
+        (DEAD_LETTER_COPY, "copies no jobs into its dead letters"),
     ] {
-        match value(&own, key) {
-            Some(chosen) if chosen != safe => {
-                screen.warn(format!("'{queue}' keeps its {key}={chosen}, so it {risk}"))
-            }
-            _ => for_group.push((key, safe)),
+        if let Some(chosen) =
+            value(&own, key).filter(|chosen| safe.get(key).is_some_and(|safe| safe != chosen))
+        {
+            screen.warn(format!("'{queue}' keeps its {key}={chosen}, so it {risk}"));
         }
     }
+    let starts_at_first_job = value(&own, SHARE_OFFSET_RESET).is_none_or(|start| start == "earliest");
+    safe.retain(|key, _| value(&own, key).is_none());
+    safe.insert(DEAD_LETTER_TOPIC.to_owned(), dead_letters.clone());
+    let for_group = Vec::from_iter(safe.iter().map(|(key, value)| (key.as_str(), value.as_str())));
 
     // The group comes last, so that running workers never lack their dead-letter topic.
     let changes = [
         topic_change(args, topic, of_jobs.as_deref(), QueueTopic::Jobs(queue), screen),
         topic_change(args, &dead_letters, of_dead_letters.as_deref(), for_dead_letters, screen),
-        Change::alter(group, &own, &for_group),
+        Change::alter(group_resource(queue), &own, &for_group),
     ];
-    let starts_at_first_job = for_group.iter().any(|(key, _)| *key == START);
     Ok(Plan {
         topic: topic.to_owned(),
         dead_letters,
         starts_at_first_job,
         changes: changes.into_iter().flatten().collect(),
     })
+}
+
+/// The settings that somebody has made for a group.
+async fn own_settings(session: &Session, queue: &str) -> Result<Vec<ConfigEntry>, Failure> {
+    let mut own = describe(session, &group_resource(queue)).await?;
+    own.retain(|entry| entry.source == ConfigSource::DynamicGroup);
+    Ok(own)
+}
+
+async fn known_prefix(session: &Session) -> Option<String> {
+    if session.may_describe_cluster() { dead_letter_prefix(session).await } else { None }
+}
+
+fn warn_if_mirrored(queue: &str, topic: &str, settings: &[ConfigEntry], screen: &mut Screen<'_>) {
+    if value(settings, MIRROR_STATE).is_some_and(|state| !state.is_empty()) {
+        screen.warn(format!("'{topic}' has mirrored records, so the queue repeats the jobs that were finished at the source; to skip all present jobs, run `millrace groups reset {queue} --queue --topic {topic} --to latest`"));
+    }
 }
 
 /// The topic that the queue reads, or its own name if it is new.
@@ -341,7 +366,16 @@ impl Change {
     }
 
     async fn send(&self, session: &Session, validate_only: bool) -> Result<(), Failure> {
-        let error = match self {
+        self.refusal(session, validate_only).await?.map_or(Ok(()), |error| Err(self.failure(error)))
+    }
+
+    fn failure(&self, error: ClientError) -> Failure {
+        Failure::with_context(format!("cannot {}", self.text()), error)
+    }
+
+    /// Sends the change, and returns the brokers' error for it.
+    async fn refusal(&self, session: &Session, validate_only: bool) -> Result<Option<ClientError>, Failure> {
+        Ok(match self {
             Self::Create(topic) => {
                 let results = session.admin().create_topics(vec![topic.clone()], validate_only).await?;
                 results.into_iter().find_map(|(_, result)| result.err())
@@ -352,8 +386,7 @@ impl Change {
                 let results = session.admin().incremental_alter_configs(request, validate_only).await?;
                 results.into_iter().find_map(|(_, result)| result.err())
             }
-        };
-        error.map_or(Ok(()), |error| Err(Failure::with_context(format!("cannot {}", self.text()), error)))
+        })
     }
 
     async fn wait_until_visible(&self, session: &Session) {
@@ -375,6 +408,10 @@ impl Change {
 fn missing(existing: &[ConfigEntry], wanted: &[(&str, &str)]) -> Settings {
     let missing = wanted.iter().filter(|(key, wanted)| value(existing, key) != Some(*wanted));
     missing.map(|&(key, wanted)| (key.to_owned(), wanted.to_owned())).collect()
+}
+
+fn group_resource(name: &str) -> ConfigResource {
+    ConfigResource { kind: ResourceKind::Group, name: name.to_owned() }
 }
 
 fn topic_resource(name: &str) -> ConfigResource {
