@@ -146,7 +146,7 @@ spec:
                 maxProperties: 256
                 type: object
               deadLetterTopic:
-                description: 'Topic that receives a copy of each record that a member of a share group rejects, or that reaches share.delivery.count.limit (default: such records are skipped). By default, its name must start with "dlq.". It needs the topic config errors.deadletterqueue.group.enable: true.'
+                description: 'Topic that receives a copy of each record that a member of a share group rejects, or that reaches share.delivery.count.limit (default: dlq.GROUP). By default, its name must start with "dlq.". The operator creates it unless a Topic describes it. An existing topic needs the config errors.deadletterqueue.group.enable: true.'
                 maxLength: 249
                 minLength: 1
                 pattern: ^[a-zA-Z0-9._-]+$

@@ -13,19 +13,6 @@ spec:
     backlog.max.bytes: 1073741824
 ---
 apiVersion: millrace.dev/v1alpha1
-kind: Topic
-metadata:
-  name: dlq.uploads
-spec:
-  clusterRef:
-    name: main
-  partitions: 1
-  config:
-    errors.deadletterqueue.group.enable: true
-    retention.ms: -1
-    backlog.max.bytes: 1073741824
----
-apiVersion: millrace.dev/v1alpha1
 kind: ConsumerGroup
 metadata:
   name: thumbnails
@@ -37,11 +24,9 @@ spec:
   config:
     # The queue includes the records that are older than the group.
     share.auto.offset.reset: earliest
-    # A worker has a minute for a job, and a job has three attempts.
+    # A worker has a minute for a job, and a job has three attempts. Then it goes to the topic dlq.thumbnails.
     share.record.lock.duration.ms: 60000
     share.delivery.count.limit: 3
-  # Gets the jobs that a worker rejects, and those whose last attempt has failed.
-  deadLetterTopic: dlq.uploads
   maxLag:
     seconds: 600
   autoscaling:

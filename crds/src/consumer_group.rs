@@ -98,8 +98,9 @@ pub struct ConsumerGroupSpec {
     #[schemars(schema_with = "crate::schema::nullable_configs")]
     pub config: Option<BTreeMap<String, Option<Scalar>>>,
     /// Topic that receives a copy of each record that a member of a share group rejects, or that reaches
-    /// share.delivery.count.limit (default: such records are skipped). By default, its name must start with
-    /// "dlq.". It needs the topic config errors.deadletterqueue.group.enable: true.
+    /// share.delivery.count.limit (default: dlq.GROUP). By default, its name must start with "dlq.". The
+    /// operator creates it unless a Topic describes it. An existing topic needs the config
+    /// errors.deadletterqueue.group.enable: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$"))]
     pub dead_letter_topic: Option<String>,

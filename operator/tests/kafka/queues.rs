@@ -189,7 +189,7 @@ fn changed(outcome: &QueueOutcome) -> Vec<&str> {
 pub(crate) fn a_queue_without_configs_runs_its_jobs_and_keeps_the_failed_ones(cluster: &Fixture) {
     let plain = queue("plain", "mails");
     cluster.create("mails", 1);
-    let context = QueueContext { created_ms: Some(0), ..new_resource() };
+    let context = new_resource();
     cluster.produce("mails", 0, 2);
     let outcome = set_up(cluster, &plain, &context);
     assert_eq!((outcome.created.as_deref(), &outcome.problem), (Some("dlq.plain"), &None));
