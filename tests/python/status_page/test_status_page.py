@@ -206,7 +206,7 @@ def test_it_shows_a_queue_with_its_members_and_waiting_dead_letters(page, fixtur
     fixture.run("groups", "reset", queue, "--queue", "--topic", "jobs", "--to", "earliest", "--yes")
     queues = page.get_by_role("table", name="Queues")
     queues.get_by_text("No consumer is running").wait_for()
-    argv = fixture.argv("consume", "jobs", "--queue", queue, "--reject")
+    argv = fixture.argv("kafka-console-share-consumer", "--topic", "jobs", "--group", queue, "--reject")
     request.addfinalizer(Process(argv, fixture.directory / "workers.log").kill)
     page.get_by_text("queues whose dead letters cannot be stored: 1").wait_for()
     queues.get_by_role("link", name=queue).click()
