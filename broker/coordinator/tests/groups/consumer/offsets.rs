@@ -82,7 +82,7 @@ fn offsets_expire_unless_subscribed_and_then_the_empty_group() {
     for topic in ['t', 'u'] {
         shard.commit_request(commit_of("a", 3, topic, 0));
     }
-    shard.wall_clock_offset_ms = RETENTION_MS;
+    shard.wall_clock_offset_ms = UNREAD_RETENTION_MS;
     for _ in 0..30 {
         shard.advance(20_000);
         assert_eq!([shard.ask(beat("a", 3)), shard.ask(beat("b", 3))], ["3", "3"]);
@@ -90,7 +90,7 @@ fn offsets_expire_unless_subscribed_and_then_the_empty_group() {
     let [group] = &shard.inner.summaries().collect::<Vec<_>>()[..] else { panic!("not one group") };
     assert_eq!((group.kind, group.state, group.members), (GroupKind::Consumer, GroupState::Stable, 2));
     assert_eq!(group.offsets.keys().map(|topic| &**topic).collect::<Vec<_>>(), ["t"]);
-    shard.wall_clock_offset_ms = UNREAD_RETENTION_MS;
+    shard.wall_clock_offset_ms = 2 * UNREAD_RETENTION_MS;
     shard.advance(600_000);
     shard.restart();
     assert_eq!(shard.inner.summaries().count(), 0);
