@@ -27,7 +27,9 @@ fn records_are_accepted_released_and_rejected() {
         assert_eq!(consume("-n 2 -f %v").ok(), "01");
         assert_eq!(consume("-n 1 -f %v --reject").ok(), "2");
         assert_eq!(consume("-n 1 -f %v --release").ok(), "3");
-        let group = describe(broker, "jobs-workers");
+        let group = until("the dead letter is stored", || {
+            Some(describe(broker, "jobs-workers")).filter(|group| group["lag"] != 8)
+        });
         assert_eq!(
             (&group["type"], &group["state"], &group["lag"]),
             (&json!("share"), &json!("Empty"), &json!(7))
@@ -43,6 +45,16 @@ fn records_are_accepted_released_and_rejected() {
         assert_eq!(consume("--until-end -f %v").ok(), "9");
         assert_eq!(broker.run("groups delete jobs-workers --yes").ok(), "deleted group jobs-workers\n");
         assert!(broker.run("groups describe jobs-workers").failed(1).contains("there is no group"));
+    });
+}
+
+#[test]
+fn a_new_queue_gets_the_waiting_jobs_and_keeps_the_rejected_ones() {
+    each_broker(|broker| {
+        broker.run("topics create waiting -p 1").ok();
+        broker.run_with("produce waiting", b"a\nb\n").ok();
+        assert_eq!(broker.run("consume waiting --queue fresh --until-end --reject -f %v").ok(), "ab");
+        assert_eq!(broker.run("consume dlq.fresh --from-beginning -n 2 -f %v").ok(), "ab");
     });
 }
 
