@@ -67,7 +67,7 @@ spec:
                 maxProperties: 256
                 type: object
               confirmDeletion:
-                description: Confirms a change of the default retention or compaction that deletes records at once, such as log.retention.ms=86400000. Until it names the change, the spec is not applied, and the condition Ready has the value to set.
+                description: Confirms a change of the default retention or compaction that deletes records at once, such as "log.retention.ms=86400000 until 2027-01-12". Without it, the brokers keep these configs, and the condition Ready has the value to set.
                 maxLength: 1024
                 type: string
               http:

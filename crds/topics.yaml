@@ -104,7 +104,7 @@ spec:
                 maxProperties: 256
                 type: object
               confirmDeletion:
-                description: Confirms a change of retention or compaction that deletes records at once, such as retention.ms=86400000. Until it names the change, the topic keeps these configs, and the condition Ready has the value to set.
+                description: Confirms a change of retention or compaction that deletes records at once, such as "retention.ms=86400000 until 2027-01-12". Without it, the topic keeps these configs, and the condition Ready has the value to set.
                 maxLength: 1024
                 type: string
               deletionPolicy:

@@ -210,8 +210,8 @@ pub struct BrokerClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::configs")]
     pub config: Option<BTreeMap<String, Scalar>>,
-    /// Confirms a change of the default retention or compaction that deletes records at once, such as
-    /// log.retention.ms=86400000. Until it names the change, the spec is not applied, and the condition Ready has the value to set.
+    /// Confirms a change of the default retention or compaction that deletes records at once, such as "log.retention.ms=86400000
+    /// until 2027-01-12". Without it, the brokers keep these configs, and the condition Ready has the value to set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub confirm_deletion: Option<String>,

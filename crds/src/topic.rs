@@ -100,8 +100,8 @@ pub struct TopicSpec {
     #[schemars(length(max = 256), inner(length(min = 1, max = 249)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub unmanaged_config: Option<Vec<String>>,
-    /// Confirms a change of retention or compaction that deletes records at once, such as retention.ms=86400000.
-    /// Until it names the change, the topic keeps these configs, and the condition Ready has the value to set.
+    /// Confirms a change of retention or compaction that deletes records at once, such as "retention.ms=86400000 until 2027-01-12".
+    /// Without it, the topic keeps these configs, and the condition Ready has the value to set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub confirm_deletion: Option<String>,

@@ -50,7 +50,9 @@ impl<C: Controller> Reconciler<'_, C> {
         let wait = SUCCESSOR_WAIT.checked_sub(self.time_in_cleanup());
         let is_definition_deleted = crds::is_being_deleted(&self.context.client, C::Resource::KIND).await?;
         match (why_kept(deleted.0, is_definition_deleted, self.creation_of(cluster).await?), wait) {
-            (None, Some(wait)) => Err(ReconcileError::Postponed(wait)),
+            (kept, Some(wait)) if kept != Some(Kept::DefinitionDeleted) => {
+                Err(ReconcileError::Postponed(wait))
+            }
             (kept, _) => Ok(kept),
         }
     }
@@ -63,7 +65,8 @@ impl<C: Controller> Reconciler<'_, C> {
         }
         let clusters: Api<BrokerCluster> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let cluster = match clusters.get_metadata_opt(&key.name).await {
-            Err(error) if has_code(&error, 403) => None,
+            // Without the definition, the response is not a Status.
+            Err(error) if has_code(&error, 403) || has_code(&error, 404) => None,
             cluster => cluster?,
         };
         Ok(cluster

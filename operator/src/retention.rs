@@ -1,5 +1,8 @@
 //! Holds back a change of retention or compaction that would delete records at once, until the spec confirms that very change.
 
+use k8s_openapi::jiff::civil::Date;
+use k8s_openapi::jiff::tz::TimeZone;
+use k8s_openapi::jiff::{Timestamp, ToSpan};
 use millrace_client::{Admin, AlterConfigOp, ConfigResource, retention_setting};
 
 use crate::kafka::connect::error_text;
@@ -14,22 +17,28 @@ pub(crate) async fn check(
     changes: &[AlterConfigOp],
     confirmed: Option<&str>,
 ) -> Option<Problem> {
-    let needed = confirmation(changes);
-    if confirmed == Some(&needed) {
+    let (needed, today) = (describe(changes), TimeZone::UTC.to_datetime(Timestamp::now()).date());
+    if confirmed.is_some_and(|confirmed| allows(confirmed, &needed, today)) {
         return None;
     }
     let effect = match admin.records_at_risk(resource, changes).await {
         Ok(records) => format!("would delete {} at once", records?),
         Err(error) => format!("may delete records, which cannot be counted ({})", error_text(&error)),
     };
+    let end = today.saturating_add(7.days());
     let message = format!(
-        "{needed} {effect}, so it is not applied; correct spec.config, or set spec.confirmDeletion to \"{needed}\""
+        "{needed} {effect}, so it is not applied; correct spec.config, or set spec.confirmDeletion to \"{needed} until {end}\""
     );
     Some(Problem::new(WOULD_DELETE_RECORDS, message))
 }
 
-/// The value of `confirmDeletion` that allows these changes, and no others.
-fn confirmation(changes: &[AlterConfigOp]) -> String {
+/// A confirmation ends, because it stays in Git, where a revert can repeat its change months later.
+fn allows(confirmed: &str, changes: &str, today: Date) -> bool {
+    let end = confirmed.strip_prefix(changes).and_then(|rest| rest.strip_prefix(" until "));
+    end.and_then(|end| end.parse::<Date>().ok()).is_some_and(|end| end >= today)
+}
+
+fn describe(changes: &[AlterConfigOp]) -> String {
     let of_retention = changes.iter().filter(|change| retention_setting(&change.name).is_some());
     let mut pairs = Vec::from_iter(
         of_retention
@@ -48,6 +57,17 @@ mod tests {
     fn a_confirmation_names_each_change_of_retention() {
         let changes = [("segment.ms", Some("5")), ("retention.ms", Some("30")), ("cleanup.policy", None)];
         let changes = changes.map(|(name, value)| operation(name, value.map(str::to_owned)));
-        assert_eq!(confirmation(&changes), "cleanup.policy=default retention.ms=30");
+        assert_eq!(describe(&changes), "cleanup.policy=default retention.ms=30");
+    }
+
+    #[test]
+    fn a_confirmation_allows_only_its_change_until_its_day() {
+        let allows = |confirmed| allows(confirmed, "retention.ms=30", Date::constant(2027, 1, 12));
+        assert!(allows("retention.ms=30 until 2027-01-12"));
+        for other in
+            ["retention.ms=30 until 2027-01-11", "retention.ms=300 until 2027-01-12", "retention.ms=30"]
+        {
+            assert!(!allows(other), "{other}");
+        }
     }
 }

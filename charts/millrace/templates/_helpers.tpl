@@ -107,17 +107,6 @@ Whether to create a cluster-wide object: (list ROOT VALUE). If the value is null
 {{- printf "%s-bootstrap.%s.svc:%d" .Values.cluster.name .Release.Namespace $port -}}
 {{- end -}}
 
-{{/*
-Fails if Kubernetes has the definitions of a version without security. Helm does not upgrade them, and the API server would drop
-spec.security without an error.
-*/}}
-{{- define "millrace.assertSecurityDefined" -}}
-{{- $known := .Capabilities.APIVersions -}}
-{{- if and ($known.Has "millrace.dev/v1alpha1/BrokerCluster") (not ($known.Has "millrace.dev/v1alpha1/User")) -}}
-{{- fail "security and users need newer resource definitions; first run: kubectl apply --server-side --force-conflicts -f charts/millrace/crds" -}}
-{{- end -}}
-{{- end -}}
-
 {{/* Fails if the operator does not watch the namespace of the release's cluster, topics and groups. */}}
 {{- define "millrace.assertWatched" -}}
 {{- $watched := .Values.operator.watchNamespaces -}}

@@ -24,7 +24,6 @@ metadata:
 spec:
   {{- $spec := deepCopy (.Values.cluster.spec | default dict) }}
   {{- with include "millrace.security" . }}
-  {{- include "millrace.assertSecurityDefined" $ }}
   {{- $_ := set $spec "security" (fromJson .) }}
   {{- end }}
   {{- toYaml $spec | nindent 2 }}

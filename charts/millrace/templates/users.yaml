@@ -1,6 +1,5 @@
 {{- range $name, $spec := .Values.users }}
 {{- include "millrace.assertWatched" $ }}
-{{- include "millrace.assertSecurityDefined" $ }}
 {{- if and $.Values.cluster.enabled (not (include "millrace.security" $)) }}
 {{- fail "users need a cluster with logins; set cluster.security.enabled=true" }}
 {{- end }}

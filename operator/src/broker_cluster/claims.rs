@@ -8,6 +8,8 @@ use crate::resource::is_deleted;
 
 const CLUSTER_ID_ANNOTATION: &str = "millrace.dev/cluster-id";
 const DRAINED_ANNOTATION: &str = "millrace.dev/drained";
+/// Argo CD takes an object without an owner for its own if `app.kubernetes.io/instance` is the name of one of its applications.
+const ARGO_OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claim {
@@ -21,6 +23,8 @@ pub(crate) struct Claim {
     /// Its node has left the cluster, after its replicas and its vote had moved.
     pub(crate) is_drained: bool,
     pub(crate) is_deleted: bool,
+    /// Argo CD has not been told to keep it.
+    pub(crate) may_be_pruned: bool,
 }
 
 impl Claim {
@@ -37,13 +41,22 @@ impl Claim {
             cluster_id: cluster_id.cloned(),
             is_drained: annotations.contains_key(DRAINED_ANNOTATION),
             is_deleted: is_deleted(claim),
+            may_be_pruned: !annotations.contains_key(ARGO_OPTIONS_ANNOTATION),
             name,
         })
     }
 
+    /// Whether it lacks the annotations of a member of this cluster.
+    pub(crate) fn needs_annotations(&self, cluster_id: &String) -> bool {
+        self.is_drained || self.may_be_pruned || self.cluster_id.as_ref() != Some(cluster_id)
+    }
+
     /// The merge patch that stores the annotations. It fails if the claim was replaced meanwhile.
     pub(crate) fn patch(&self) -> Value {
-        let annotations = json!({ CLUSTER_ID_ANNOTATION: self.cluster_id, DRAINED_ANNOTATION: self.is_drained.then_some("true") });
+        let mut annotations = json!({ CLUSTER_ID_ANNOTATION: self.cluster_id, DRAINED_ANNOTATION: self.is_drained.then_some("true") });
+        if self.may_be_pruned {
+            annotations[ARGO_OPTIONS_ANNOTATION] = json!("Prune=false,Delete=false");
+        }
         json!({ "metadata": { "uid": self.uid, "annotations": annotations } })
     }
 }

@@ -59,6 +59,10 @@ impl<'a> NodeSet<'a> {
         self.pool.and_then(|pool| pool.storage.as_ref()).or(self.cluster.storage.as_ref())
     }
 
+    pub(super) fn retains_volumes(self) -> bool {
+        self.storage().and_then(|storage| storage.retain_on_delete) != Some(false)
+    }
+
     /// The field of the spec that limits the size of the volumes, for messages.
     pub(super) fn size_limit_field(self) -> Option<String> {
         let field = if self.storage()?.max_size.is_some() { "maxSize" } else { "size" };

@@ -121,12 +121,16 @@ impl Controller for BrokerClusterController {
         self.comparisons.stop(key);
         self.formats.forget(key);
         self.queue().add(self.upgrades.finish(key));
-        let (context, key, uid) =
-            (Arc::clone(&self.context), key.clone(), cluster.and_then(ResourceExt::uid));
+        let (context, key, cluster) = (Arc::clone(&self.context), key.clone(), cluster.cloned());
         tokio::spawn(async move {
+            let uid = cluster.as_ref().and_then(ResourceExt::uid);
             let claims = ClaimDeleter { context: &context, cluster: &key, uid };
-            if let Err(error) = claims.delete_unbound(&UnboundClaims::All).await {
-                tracing::warn!(cluster = %key, %error, "cannot delete volume claims that were never bound");
+            let mut result = claims.delete_unbound(&UnboundClaims::All).await;
+            if let Some(cluster) = &cluster {
+                result = result.and(claims.delete_with(cluster).await);
+            }
+            if let Err(error) = result {
+                tracing::warn!(cluster = %key, %error, "volume claims of the deleted cluster may remain");
             }
         });
     }

@@ -12,7 +12,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
     LabelSelector, LabelSelectorRequirement, OwnerReference,
 };
-use millrace_client::retention_in_ms;
+use millrace_client::{DEFAULT_RETENTION_MS, retention_in_ms};
 use millrace_crds::{
     BrokerClusterSpec, Container, ContainerPort, Listener, ListenerKind, ListenerStatus, NEEDS_PLAINTEXT,
     NEEDS_STORAGE, NodeRole, ObjectStorageSpec, PodTemplateSpec, ResourcesSpec, SecurityPhase, SecuritySpec,
@@ -159,6 +159,18 @@ pub fn validate(
     validate_existing(key, owner, spec, image, &[])
 }
 
+/// As a dynamic config, the retention changes only after the operator has checked what it deletes. The brokers' files have it too if it
+/// is longer than the default, because they apply before a restored cluster has its dynamic configs.
+fn make_retention_dynamic(configs: &mut BTreeMap<String, String>) {
+    for name in ["log.retention.minutes", "log.retention.hours"] {
+        let Some(ms) = configs.get(name).and_then(|value| retention_in_ms(name, value)) else { continue };
+        configs.entry(RETENTION_MS.to_owned()).or_insert_with(|| ms.to_string());
+        if (0..=DEFAULT_RETENTION_MS).contains(&ms) {
+            configs.remove(name);
+        }
+    }
+}
+
 /// Like [`validate`], but the listeners in the status, `existing`, keep working if they are older than two rules: they need no
 /// `insecure`, and that of a single broker may have [`BROKERS_PORT`].
 pub fn validate_existing(
@@ -212,11 +224,7 @@ pub fn validate_existing(
     }
     // Brokers reject the removal of this config (KIP-966).
     configs.entry(MIN_INSYNC_REPLICAS.to_owned()).or_insert_with(|| "1".to_owned());
-    // As a dynamic config, the retention stays with the records until the operator has checked a change.
-    let units = ["log.retention.minutes", "log.retention.hours"];
-    if let Some(ms) = units.into_iter().find_map(|name| retention_in_ms(name, configs.get(name)?)) {
-        configs.entry(RETENTION_MS.to_owned()).or_insert_with(|| ms.to_string());
-    }
+    make_retention_dynamic(&mut configs);
     let (dynamic_configs, static_configs) = configs.into_iter().partition(|(name, _)| is_dynamic(name));
     Ok(ValidatedCluster {
         clients: clients(&key.namespace, spec),
@@ -441,6 +449,10 @@ mod tests {
         assert_eq!(ms("log.retention.hours: 2, log.retention.minutes: -1").as_deref(), Some("-1"));
         assert_eq!(ms("log.retention.hours: 2, log.retention.ms: 5").as_deref(), Some("5"));
         assert_eq!(ms(""), None);
+        let is_in_files = |hours| {
+            !check(&format!("config: {{log.retention.hours: {hours}}}")).unwrap().static_configs.is_empty()
+        };
+        assert_eq!([0, 168, 720, -1].map(is_in_files), [false, false, true, true]);
     }
 
     #[test]

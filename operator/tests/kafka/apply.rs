@@ -54,7 +54,9 @@ pub(crate) fn a_change_that_deletes_records_waits_for_its_confirmation(cluster: 
     cluster.produce("precious", 1, 4);
 
     for config in ["retention.ms: 0", "retention.bytes: 0", "cleanup.policy: compact"] {
-        let spec = format!("confirmDeletion: retention.ms=1, config: {{{config}, segment.ms: 9000000}}");
+        let spec = format!(
+            "confirmDeletion: retention.ms=1 until 2999-01-01, config: {{{config}, segment.ms: 9000000}}"
+        );
         cluster.write(&topic("precious", &spec));
         for refused in [cluster.dry_run(&[]), cluster.apply(&[])] {
             let expected = format!("{} would delete up to 7 records of precious", config.replace(": ", "="));
@@ -65,8 +67,13 @@ pub(crate) fn a_change_that_deletes_records_waits_for_its_confirmation(cluster: 
 
     cluster.write(&topic("precious", "config: {retention.ms: 9000000000000, retention.bytes: 1000000}"));
     assert_eq!(cluster.apply(&[]).code, 0, "no record is beyond these limits");
-    cluster.write(&topic("precious", "confirmDeletion: retention.ms=0, config: {retention.ms: 0}"));
-    assert_eq!(cluster.apply(&[]).code, 0);
+    let confirm = |value: &str| {
+        cluster.write(&topic("precious", &format!("confirmDeletion: {value}, config: {{retention.ms: 0}}")));
+        cluster.apply(&[])
+    };
+    let expired = confirm("retention.ms=0 until 2026-01-01");
+    let suggested = expired.out.split('"').nth(1).expect(&expired.out);
+    assert_eq!(confirm(suggested).code, 0);
     assert!(cluster.configs("precious").contains(&"retention.ms=0".to_owned()));
 }
 

@@ -98,7 +98,7 @@ def lose_a_value_of_helm(release):
         release.millrace("produce invoices", numbers(5))
         done = release.helm(mistake)
         assert done.code == 0 and release.get("topic invoices") is None, str(done)
-    release.upgrade("--set topics.invoices.partitions=2")
+    release.apply(topic("invoices"))
     release.settle("topic invoices")
     assert release.records("invoices") == sorted([*range(5)] * 2)
 
@@ -179,6 +179,7 @@ def restore_the_claims(release):
         release.apply(json.dumps({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}))
     restored = {claim["metadata"]["uid"]: claim["status"]["phase"] for claim in release.all("pvc")}
     assert list(restored.values()) == ["Pending"] * 3
+    assert all("Prune=false" in claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] for claim in saved)
 
     refused = release.helm(f"{INSTALL} {IMAGE_VALUES} --set cluster.security.enabled=true")
     assert refused.code != 0 and "plaintext: false" in refused.err, str(refused)
@@ -236,16 +237,20 @@ def delete_the_definitions(release):
     ids = lambda: [release.get(f"topic {name}")["status"]["topicId"] for name in names]
     before, secret = ids(), files(release, "leaked-kafka")
 
-    for definitions in ["crd topics.millrace.dev consumergroups.millrace.dev users.millrace.dev", "-f crds"]:
-        release.shell.run(f"kubectl delete {definitions} --timeout=120s", deadline_s=DEADLINE_S)
-        if definitions != "-f crds":
+    release.upgrade("--set cluster.spec.storage.retainOnDelete=false")
+    release.settle(CLUSTER)
+    entities = "topics.millrace.dev consumergroups.millrace.dev users.millrace.dev"
+    for steps in [[entities], ["brokerclusters.millrace.dev", entities]]:
+        for definitions in steps:
+            release.shell.run(f"kubectl delete crd {definitions} --timeout=120s", deadline_s=DEADLINE_S)
+        if len(steps) == 1:
             assert "leaked" in release.millrace("users list")
         release.shell.run("kubectl apply --server-side -f crds && kubectl wait --for=condition=Established -f crds")
         release.upgrade()
         release.apply(MANIFESTS)
         release.apply(manifests)
         release.settle(CLUSTER, *(f"topic {name}" for name in names), "consumergroup audit", "user leaked")
-        assert ids() == before and files(release, "leaked-kafka") == secret
+        assert ids() == before and files(release, "leaked-kafka")["password"] == secret["password"]
         release.log_in()
 
     # The operator is away while a Topic and its cluster are deleted, and the cluster comes back.
@@ -285,11 +290,16 @@ def test_each_mistake_can_be_undone(release, tmp_path):
     read += release.millrace("consume orders --group billing --from-beginning --until-end").split()
     assert sorted(map(int, read)) == release.records("orders") == list(range(1000))
 
+    release.kubectl(f"delete {CLUSTER}")
+    release.wait_event("main", "ClaimDeleted", "retainOnDelete is false")
+    release.wait_for("pvc", "are gone", lambda claims: not claims["items"], DEADLINE_S)
+
 
 @pytest.mark.long
 def test_an_upgrade_keeps_topics_with_the_old_finalizer_and_clusters_with_the_old_defaults(release, local_node):
     load_last_release(local_node)
     values = "cluster.enabled=true,cluster.spec.storage.size=1Gi,cluster.security.enabled=true,cluster.spec.config.log\\.retention\\.hours=24"
+    release.shell.run(f"kubectl apply --server-side -f {RELEASED}/crds && kubectl wait --for=condition=Established -f {RELEASED}/crds")
     installed = release.helm(f"helm install millrace {RELEASED}/charts/millrace {IMAGE_VALUES},image.tag=released --set '{values}'")
     assert installed.code == 0, str(installed)
     names = ["deleted-before", "deleted-after"]

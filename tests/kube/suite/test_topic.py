@@ -46,9 +46,10 @@ def test_create_grow_configure_and_delete(kafka):
     kafka.kubectl("delete topic orders --timeout=30s")
     until("the cluster says how to delete the topic", lambda: "millrace topics delete orders" in dict(kafka.events("main")).get("Retained", ""))
     kafka.apply(topic("orders", config={"retention.ms": 30}, deletionPolicy="Delete"))
-    assert "up to 2 records of orders" in kafka.wait_condition("topic orders", "Ready", "False", "WouldDeleteRecords")["message"]
+    held = kafka.wait_condition("topic orders", "Ready", "False", "WouldDeleteRecords")["message"]
+    assert "up to 2 records of orders" in held
     assert kafka.settings("orders") == {"segment.bytes": "1048576"}
-    kafka.kubectl("""patch topic orders --type merge -p '{"spec":{"confirmDeletion":"retention.ms=30"}}'""")
+    kafka.apply(topic("orders", config={"retention.ms": 30}, deletionPolicy="Delete", confirmDeletion=held.split('"')[1]))
     kafka.wait_ready("topic/orders")
     assert kafka.settings("orders")["retention.ms"] == "30"
     kafka.kubectl("delete topic orders --timeout=30s")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crc_fast::{CrcAlgorithm, Digest};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use millrace_crds::{PoolSpec, ResourcesSpec, Scalar, StorageSpec};
+use millrace_crds::{PoolSpec, ResourcesSpec, Scalar};
 use serde_json::{Value, json};
 
 use super::super::ValidatedCluster;
@@ -50,11 +50,6 @@ pub fn of_nodes(
 ) -> Value {
     let (cluster, storage) = (nodes.cluster, nodes.storage());
     let claimed_size = || claim?.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage");
-    let when_deleted = |storage: &StorageSpec| match storage.retain_on_delete {
-        // On the way back, a broker may have got a new topic just before it stopped.
-        Some(false) if !cluster.is_migrating() => "Delete",
-        _ => "Retain",
-    };
     let spec = json!({
         "replicas": pods,
         "ordinals": nodes.pool.map(|pool| json!({ "start": pool.first_id })),
@@ -73,10 +68,6 @@ pub fn of_nodes(
                 "resources": { "requests": { "storage": claimed_size().map_or(&storage.size, |size| &size.0) } },
             },
         })))),
-        "persistentVolumeClaimRetentionPolicy": storage.map(|storage| json!({
-            "whenDeleted": when_deleted(storage),
-            "whenScaled": "Retain",
-        })),
     });
     let mut set = object(cluster, "apps/v1", "StatefulSet", nodes.name(), json!({ "spec": spec }));
     for (label, value) in nodes.labels().into_iter().chain(addresses::labels(nodes, advertised, pods)) {

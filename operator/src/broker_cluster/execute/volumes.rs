@@ -1,5 +1,6 @@
 //! Changes and deletes the volume claims of a cluster.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::events::EventType;
@@ -8,10 +9,14 @@ use millrace_crds::BrokerCluster;
 use serde_json::Value;
 
 use crate::api::apply::list;
+use crate::api::crds;
 use crate::api::error::ReconcileError;
+use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::claims::is_unbound;
 use crate::broker_cluster::names::label_query;
+use crate::broker_cluster::plan::observed::ClusterResource;
 use crate::broker_cluster::plan::volumes::UnboundClaims;
+use crate::broker_cluster::validate::validate_existing;
 use crate::context::Context;
 use crate::controller::reference;
 use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey, is_deleted};
@@ -45,6 +50,29 @@ impl ClaimDeleter<'_> {
         .await
     }
 
+    /// Deletes the claims that a deleted cluster does not retain. A StatefulSet could do that too, but it would also do so when only
+    /// the StatefulSet or the resource definition is deleted.
+    pub(in crate::broker_cluster) async fn delete_with(
+        &self,
+        deleted: &BrokerCluster,
+    ) -> Result<(), ReconcileError> {
+        let (client, key) = (&self.context.client, self.cluster);
+        let Some(cluster) = to_erase(key, deleted) else { return Ok(()) };
+        let clusters: Api<BrokerCluster> = Api::namespaced(client.clone(), &key.namespace);
+        let sets: Vec<StatefulSet> = list(client, &key.namespace, &label_query(&key.name)).await?;
+        let are_orphans = sets.iter().any(|set| set.owner_references().is_empty());
+        if are_orphans
+            || crds::is_being_deleted(client, BrokerCluster::KIND).await?
+            || clusters.get_metadata_opt(&key.name).await?.is_some()
+        {
+            return Ok(());
+        }
+        let is_erased = |claim: &PersistentVolumeClaim| {
+            cluster.node_sets().any(|nodes| !nodes.retains_volumes() && nodes.has_claim(&claim.name_any()))
+        };
+        self.delete(is_erased, "its cluster was deleted, and storage.retainOnDelete is false").await
+    }
+
     async fn delete(
         &self,
         is_selected: impl Fn(&PersistentVolumeClaim) -> bool,
@@ -70,6 +98,15 @@ impl ClaimDeleter<'_> {
         }
         Ok(())
     }
+}
+
+/// `None` if a deleted cluster keeps all claims. On the way back to Kafka, a broker may have got a new topic just before it stopped.
+fn to_erase(key: &ObjectKey, deleted: &BrokerCluster) -> Option<ValidatedCluster> {
+    let resource = ClusterResource { key, object: deleted, status: deleted.status.as_ref()? };
+    let cluster =
+        validate_existing(key.clone(), resource.owner(), &deleted.spec, "", &resource.status.listeners)
+            .ok()?;
+    (!resource.is_migrating() && cluster.node_sets().any(|nodes| !nodes.retains_volumes())).then_some(cluster)
 }
 
 pub(super) async fn patch(

@@ -40,6 +40,13 @@ pub(super) fn retention_changes(wanted: &BTreeMap<String, String>, current: &Con
     changes.map(|ConfigChange { name, to, .. }| operation(&name, to.or_else(|| default(&name)))).collect()
 }
 
+/// Replaces the `wanted` retention and compaction with the `current` ones.
+pub(super) fn keep_retention(wanted: &mut BTreeMap<String, String>, current: &Configs) {
+    wanted.retain(|name, _| retention_setting(name).is_none());
+    let kept = current.iter().filter(|(name, _)| retention_setting(name).is_some());
+    wanted.extend(kept.filter_map(|(name, config)| Some((name.clone(), config.value.clone()?))));
+}
+
 /// `are_all_running` is true if all brokers are ready, and none has to restart.
 pub fn plan(
     wanted: &BTreeMap<String, String>,
@@ -98,6 +105,14 @@ mod tests {
         };
         assert!(pending.message.ends_with("active: log.retention.ms, min.insync.replicas"), "{pending:?}");
         assert_eq!(change_to(&configs(2, 1000), false), ConfigPlan::default());
+    }
+
+    #[test]
+    fn other_configs_change_while_the_retention_is_held_back() {
+        let mut wanted = configs(1, 30);
+        wanted.insert("log.retention.bytes".to_owned(), "0".to_owned());
+        keep_retention(&mut wanted, &current());
+        assert_eq!(wanted, configs(1, 1000));
     }
 
     #[test]

@@ -69,10 +69,8 @@ fn refuse(left_out: Vec<&Claim>) -> Vec<Action> {
 pub(super) fn annotate_members(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let Some(observed) = seen.cluster.as_ref().filter(|_| seen.is_reachable()) else { return Ok(Vec::new()) };
     let serving = || pass.children.pods.iter().filter(|pod| pod.state.is_serving());
-    let is_due = |claim: &Claim| {
-        (claim.is_drained || claim.cluster_id.as_ref() != Some(&observed.id))
-            && serving().any(|pod| pod.name == claim.pod)
-    };
+    let is_due =
+        |claim: &Claim| claim.needs_annotations(&observed.id) && serving().any(|pod| pod.name == claim.pod);
     if !pass.claims.iter().any(is_due) {
         return Ok(Vec::new());
     }
@@ -87,7 +85,7 @@ pub(super) fn annotate_members(pass: &mut Pass, seen: &Observed<'_>) -> Planned 
         let Some(id) = ids.get(&claim.node).or(is_listed(claim.node).then_some(&observed.id)) else {
             continue;
         };
-        if claim.is_drained || claim.cluster_id.as_ref() != Some(id) {
+        if claim.needs_annotations(id) {
             (claim.cluster_id, claim.is_drained) = (Some(id.clone()), false);
             actions.push(Action::AnnotateClaim(claim.clone()));
         }

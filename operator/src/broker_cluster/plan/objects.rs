@@ -109,10 +109,20 @@ pub fn prerequisites(
     changes.extend(services.into_iter().map(|service| Change::Apply(Kind::Service, service)));
     changes.extend(unused);
     changes.push(match build::network_policy(cluster, operator_namespace, scrape_namespaces) {
-        Some(policy) => Change::Apply(Kind::NetworkPolicy, policy),
+        Some(policy) => Change::Apply(Kind::NetworkPolicy, outlasting_pods(policy, children)),
         None => Change::Delete(Kind::NetworkPolicy, names::broker(&cluster.key.name)),
     });
     changes
+}
+
+/// Kubernetes deletes the object only after its last owner, so that it protects the pods of a deleted cluster while they stop.
+fn outlasting_pods(mut object: Value, children: &Children) -> Value {
+    let pods = children.pods.iter();
+    let pods = pods.map(|pod| json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid }));
+    if let Some(owners) = object["metadata"]["ownerReferences"].as_array_mut() {
+        owners.extend(pods);
+    }
+    object
 }
 
 /// The brokers' files and pods. Nothing changes while only an upgrade is due, and it waits for another cluster.

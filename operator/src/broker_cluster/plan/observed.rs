@@ -56,13 +56,14 @@ impl<'a> ClusterResource<'a> {
 
     pub(super) fn retains_volumes(self) -> bool {
         let spec = &self.object.spec;
-        if spec.migration.is_some()
-            && self.status.migration.as_ref().is_none_or(|it| it.phase != MigrationPhase::Completed)
-        {
-            return true;
-        }
         let of_pools = spec.pools.iter().flatten().filter_map(|pool| pool.storage.as_ref());
-        spec.storage.iter().chain(of_pools).any(|it| it.retain_on_delete != Some(false))
+        self.is_migrating()
+            || spec.storage.iter().chain(of_pools).any(|it| it.retain_on_delete != Some(false))
+    }
+
+    pub(crate) fn is_migrating(self) -> bool {
+        self.object.spec.migration.is_some()
+            && self.status.migration.as_ref().is_none_or(|it| it.phase != MigrationPhase::Completed)
     }
 
     pub(crate) fn last_phase(self) -> Option<SecurityPhase> {

@@ -38,8 +38,6 @@ pub(crate) struct Pass {
     pub(super) certificates: Option<Certificates>,
     /// Before the objects were changed.
     pub(super) health: Health,
-    /// Whether the retention in the spec deletes no records, or is confirmed.
-    pub(super) is_retention_checked: bool,
     /// Whether the whole cluster is being restored from a backup.
     pub(super) is_restoring: bool,
     pub(super) evictions: Evictions,
@@ -132,7 +130,6 @@ impl Pass {
             resize: Resize::default(),
             certificates,
             health: Health::Unknown,
-            is_retention_checked: false,
             is_restoring: false,
             evictions: Evictions::OneAtATime,
             pause: Pause::default(),

@@ -145,8 +145,7 @@ fn forget(cluster: &ValidatedCluster, children: &Children, brokers: &BTreeSet<i3
     let controllers = cluster.node_sets().filter(|set| !set.are_brokers());
     let controllers = controllers.flat_map(|set| set.ids().end..set.first_id() + VOTERS_MAX);
     let controllers = controllers.filter(|id| !cluster.set_of(*id).are_brokers() && !cluster.has_node(*id));
-    let is_deleted =
-        |id: &i32| cluster.set_of(*id).storage().and_then(|it| it.retain_on_delete) == Some(false);
+    let is_deleted = |id: &i32| !cluster.set_of(*id).retains_volumes();
     let nodes = brokers.iter().copied().chain(controllers.filter(|id| children.has_data(cluster, *id)));
     let mut actions =
         Vec::from_iter(nodes.filter(is_deleted).flat_map(|id| cluster.claims(id)).map(Action::DeleteClaim));

@@ -19,7 +19,6 @@ use super::{
     certificates, configs, features, identity, migration, phase, rebalance, replace_ca, report, resize,
     restart, routes, scale, store_change, support, volumes,
 };
-use crate::api::error::ReconcileError;
 use crate::broker_cluster::build;
 use crate::broker_cluster::children::{BrokerPod, Children};
 use crate::broker_cluster::validate::validate;
@@ -46,7 +45,6 @@ const STAGES: &[Stage] = &[
     restart::begin_upgrade,
     restart::record_upgrade,
     check_static_configs,
-    |pass, seen| unless_migrating(check_retention, pass, seen),
     support::check_object_storage,
     support::check_http,
     phase::mark_volumes,
@@ -167,22 +165,6 @@ fn check_static_configs(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     Ok(Vec::new())
 }
 
-/// Ends the pass before a config that would delete records reaches the brokers or their files.
-fn check_retention(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
-    if pass.health != Health::Reachable || !pass.children.is_any_ready() {
-        return Ok(Vec::new());
-    }
-    let Ok(current) = seen.configs(false)? else { return Ok(Vec::new()) };
-    let changes = configs::retention_changes(&pass.cluster.dynamic_configs, current);
-    if !changes.is_empty()
-        && let Some(problem) = seen.deletion(changes)?
-    {
-        return Ok(vec![Action::fail(problem.clone())]);
-    }
-    pass.is_retention_checked = true;
-    Ok(Vec::new())
-}
-
 fn apply_prerequisites(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let changes = objects::prerequisites(
         &pass.cluster,
@@ -232,14 +214,18 @@ fn set_dynamic_configs(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
         Ok(current) => current,
         Err(error) => return Ok(after_config_error(pass, error)),
     };
-    // The brokers have begun to respond during this pass.
-    if !pass.is_retention_checked
-        && !configs::retention_changes(&pass.cluster.dynamic_configs, current).is_empty()
+    let mut wanted = pass.cluster.dynamic_configs.clone();
+    let changes = configs::retention_changes(&wanted, current);
+    if !changes.is_empty()
+        && let Some(problem) = seen.deletion(changes)?
     {
-        return Ok(vec![Action::Fail(ReconcileError::busy())]);
+        configs::keep_retention(&mut wanted, current);
+        pass.problem = Some(problem.clone());
     }
-    let plan = configs::plan(&pass.cluster.dynamic_configs, current, seen.has_controller(), are_all_running);
-    pass.config = plan.pending;
+    let plan = configs::plan(&wanted, current, seen.has_controller(), are_all_running);
+    let held =
+        pass.problem.as_ref().map(|problem| is_false(CONFIG_APPLIED, problem.reason, &problem.message));
+    pass.config = held.or(plan.pending);
     Ok(Vec::from_iter(
         plan.set.map(|wanted| Action::Brokers(Request::SetConfigs { wanted, are_all_running })),
     ))

@@ -290,9 +290,6 @@ metadata:
     name: main
     uid: 8d4f2a3c
 spec:
-  persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Delete
-    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 1
   selector:

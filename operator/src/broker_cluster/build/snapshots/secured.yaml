@@ -536,9 +536,6 @@ metadata:
     name: main
     uid: 8d4f2a3c
 spec:
-  persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Retain
-    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 2
   selector:
