@@ -61,7 +61,7 @@ class Release(KafkaNamespace):
         """Follows the guide on commands in a secured cluster."""
         commands = readme_commands("admin", "broker/docs/kubernetes/security.md")
         assert "orders" in self.shell.run(commands.replace("kubectl", f"kubectl -n {self.name}"), deadline_s=DEADLINE_S)
-        self.login = re.search(r"--command-config \S+", commands)[0]
+        self.login = re.search(r"-b \S+ --command-config \S+", commands)[0]
 
 
 @pytest.fixture
@@ -214,8 +214,9 @@ def leak_a_password(release, tmp_path):
     release.settle("user leaked")
     settings, stolen = tmp_path / "client.properties", tmp_path / "stolen"
     settings.write_text(files(release, "leaked-kafka")["client.properties"])
+    login = ["-b", f"main-bootstrap.{release.name}.svc:9093", "--command-config", settings]
     with stolen.open("wb") as output:
-        thief = release.shell.start("thief", MILLRACE, "consume", "invoices", "--from-beginning", "--command-config", settings, stdout=output)
+        thief = release.shell.start("thief", MILLRACE, "consume", "invoices", "--from-beginning", *login, stdout=output)
     try:
         until(thief.log_tail, lambda: len(stolen.read_text().split()) == 10, 60)
         release.kubectl("delete secret leaked-kafka")
