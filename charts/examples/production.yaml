@@ -61,8 +61,7 @@ spec:
   # Can be raised, but not lowered.
   partitions: 6
   config:
-    # Records are deleted after 7 days, or when their partition exceeds 2 GiB.
-    retention.ms: 604800000
+    # Records stay for 7 days, or up to 14 for a group that is behind, unless their partition exceeds 2 GiB.
     retention.bytes: 2147483648
     # Whole segments are deleted, so a partition can be larger by this much.
     segment.bytes: 268435456

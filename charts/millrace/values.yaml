@@ -114,7 +114,7 @@ topics: {}
   # orders:
   #   partitions: 4
   #   config:
-  #     retention.ms: 604800000
+  #     retention.ms: 2592000000
   #   # Brings the topic back from the cluster's backup if it is missing.
   #   restoreFrom: {}
 

@@ -4,6 +4,9 @@ use millrace_protocol::records::{Compression, TimestampType};
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
+/// How much longer the default retention keeps records that a reader still needs.
+pub const READERS_WAIT_MAX_MS: i64 = 7 * DAY_MS;
+
 /// The settings of a topic. Its partitions share them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogConfig {
@@ -21,9 +24,9 @@ pub struct LogConfig {
     pub producers: ProducerConfig,
     /// `None` unless the topic is tiered.
     pub tiering: Option<TieringConfig>,
-    /// The `retention.ms` of a topic with `retention.queue`. The log uses it only to decide when to roll a segment, because the
-    /// leader of such a topic moves the log start offset itself.
-    pub queue_retention_ms: Option<i64>,
+    /// The `retention.ms` of a topic whose leader moves the log start offset itself, because it waits for readers.
+    /// [`RetentionConfig::ms`] is then the limit of that wait.
+    pub leader_retention_ms: Option<i64>,
 }
 
 /// When a new segment starts.
@@ -84,6 +87,8 @@ pub struct RetentionConfig {
     pub policy: CleanupPolicy,
     /// `retention.ms`; -1 for no limit.
     pub ms: i64,
+    /// Whether this is the default retention, under which a record is no older than its arrival.
+    pub is_default: bool,
     /// `retention.bytes`; -1 for no limit.
     pub bytes: i64,
     /// `file.delete.delay.ms`: time between the deletion of a segment and the removal of its files.
@@ -95,6 +100,7 @@ impl Default for RetentionConfig {
         Self {
             policy: CleanupPolicy { delete: true, compact: false },
             ms: 7 * DAY_MS,
+            is_default: false,
             bytes: -1,
             file_delete_delay_ms: 60_000,
         }

@@ -41,6 +41,10 @@ pub trait Disk: Send + Sync + Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>>;
     /// Size and modification time of a file.
     fn stat(&self, path: &Path) -> io::Result<FileStat>;
+    /// Changes the modification time of a file.
+    fn set_modified(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+        os::set_modified(path, modified_ms)
+    }
     /// The entries of a directory, in any order.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Creates a directory and its parents, if they do not exist.

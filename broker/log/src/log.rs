@@ -5,6 +5,7 @@
 //! two, so they do not wait for appends.
 
 mod append;
+mod arrival;
 mod checksums;
 mod compact;
 mod copies;

@@ -397,6 +397,11 @@ impl Segment {
         Ok(self.log.disk().stat(&path).map_err(LogError::storage("stat", &path))?.modified_ms)
     }
 
+    /// Changes [`Segment::modified_ms`]. If that fails, the records only stay longer.
+    pub(crate) fn set_modified_ms(&self, modified_ms: i64) {
+        let _ = self.log.disk().set_modified(&self.log.path(), modified_ms);
+    }
+
     /// As [`Segment::max_timestamp`]. Unless the time index is verified, the first call compares it with the batches.
     pub(crate) fn verified_max_timestamp(&self) -> Result<TimestampOffset, LogError> {
         let is_verified = self.times.lock().is_max_verified;

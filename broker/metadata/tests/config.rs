@@ -261,6 +261,7 @@ fn every_topic_setting_is_read() {
                 ms: Some(
                     604800000,
                 ),
+                is_default: true,
                 bytes: None,
                 file_delete_delay_ms: 60000,
             },

@@ -231,7 +231,12 @@ impl Peers {
     ) -> Result<Option<DescribeReplicasResponse>, ClientError> {
         let address = self.known_address(image, node_id)?;
         match self
-            .call(&address, ConnectionKind::Shared, DescribeReplicasRequest { replicas }, DESCRIBE_TIMEOUT)
+            .call(
+                &address,
+                ConnectionKind::Shared,
+                DescribeReplicasRequest { replicas, age_ms: -1 },
+                DESCRIBE_TIMEOUT,
+            )
             .await
         {
             Err(ClientError::Unsupported { .. }) => Ok(None),

@@ -22,6 +22,8 @@ use super::failure::Failure;
 /// The reserve is free space that clients cannot use: 1% of the file system, within these limits.
 const RESERVE_BYTES_MIN: i64 = 1 << 20;
 const RESERVE_BYTES_MAX: i64 = 64 << 20;
+/// From this use of a file system on, the default retention waits for no reader.
+const CROWDED_PERCENT: i64 = 70;
 /// Space that an empty partition uses on most file systems.
 const EMPTY_PARTITION_BYTES: i64 = 16 << 10;
 /// Minimum interval between checks of a full disk.
@@ -50,6 +52,10 @@ impl Space {
     /// Bytes that clients can write.
     pub fn usable_bytes(self) -> i64 {
         (self.free_bytes - self.reserve_bytes()).max(0)
+    }
+
+    fn used_percent(self) -> i64 {
+        (self.size_bytes - self.free_bytes).saturating_mul(100) / self.size_bytes.max(1)
     }
 
     /// Bytes for committed offsets and new partitions, including half of the reserve. The other half is for metadata.
@@ -97,6 +103,8 @@ pub struct DataDir {
     /// Bytes that clients can write before the next check of the disk.
     budget_bytes: AtomicI64,
     state: Mutex<State>,
+    /// The use of the file system at the last call of [`DataDir::has_got_more_crowded`].
+    last_used_percent: AtomicI64,
     /// Whether the last check found an error.
     has_failed: AtomicBool,
     /// Whether a write does not finish.
@@ -147,6 +155,7 @@ impl DataDir {
             dir_count: i64::try_from(dir_count).unwrap_or(i64::MAX).max(1),
             budget_bytes: AtomicI64::new(0),
             state: Mutex::new(state),
+            last_used_percent: AtomicI64::new(0),
             has_failed: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             storage_errors,
@@ -178,6 +187,17 @@ impl DataDir {
     /// Whether a lack of space is the reason why clients cannot write here.
     pub fn is_full(&self) -> bool {
         matches!(self.error(), Some(DiskError::Full { .. }))
+    }
+
+    /// Whether there is too little space to keep expired records for their readers.
+    pub fn is_crowded(&self) -> bool {
+        self.space().is_some_and(|space| space.used_percent() >= CROWDED_PERCENT) || self.is_full()
+    }
+
+    /// Whether the directory is crowded, and at least a percent fuller than at the last call.
+    pub(crate) fn has_got_more_crowded(&self) -> bool {
+        let percent = self.space().map_or(0, Space::used_percent);
+        self.last_used_percent.swap(percent, Ordering::Relaxed) < percent && self.is_crowded()
     }
 
     pub fn is_hung(&self) -> bool {

@@ -421,6 +421,15 @@ impl Fetch {
                 if is_too_fast {
                     result.records = None;
                 }
+                if self.follower.is_some()
+                    && result.records.is_some()
+                    && request.fetch_offset < result.data.high_watermark
+                {
+                    result.data.arrival_ms = partition
+                        .log()
+                        .arrival_ms(request.fetch_offset)
+                        .unwrap_or_else(|| self.partitions.clock().now_ms());
+                }
                 result.is_left_out = result.records.is_none()
                     && (bytes_before > 0 || is_too_fast)
                     && request.fetch_offset < result.upper_bound

@@ -463,10 +463,26 @@ impl Partitions {
         let offline =
             self.data_dirs.iter().filter(|data_dir| !data_dir.check(self.dir_failure(data_dir))).count();
         self.publish_offline_dirs();
+        self.apply_retention_on_crowded_disks();
         if offline > 0 {
             self.apply_retention_on_full_disks();
         }
         offline == 0 && self.has_disk_failures.swap(false, Ordering::AcqRel)
+    }
+
+    /// A disk can fill before the next regular check, and a leader may be unreachable. So each replica ends the wait for readers
+    /// itself while its disk gets fuller.
+    fn apply_retention_on_crowded_disks(&self) {
+        let Some(expiry_ms) = self.clock.confirmed_ms() else { return };
+        for data_dir in self.data_dirs.iter().filter(|data_dir| data_dir.has_got_more_crowded()) {
+            let waits_here = |partition: &Partition| {
+                Arc::ptr_eq(partition.data_dir(), data_dir) && partition.log().config().retention.is_default
+            };
+            for partition in self.matching(waits_here) {
+                // The regular retention logs errors.
+                let _ = partition.log().apply_retention_on_crowded_disk(expiry_ms);
+            }
+        }
     }
 
     fn apply_retention_on_full_disks(&self) {

@@ -180,6 +180,7 @@ for_each_api!(
     DescribeBackup = 1003, describe_backup_v1::DescribeBackupRequest;
     TakeOverBackup = 1004, backup::TakeOverBackupRequest;
     FetchLocalStart = 1005, fetch_local_start::FetchLocalStartRequest;
+    DescribeReaders = 1006, describe_readers::DescribeReadersRequest;
     AcquireJobs = 1010, jobs::AcquireJobsRequest;
     AcknowledgeJobs = 1011, jobs::AcknowledgeJobsRequest;
     SchemaRegistry = 1020, schema_registry::SchemaRegistryRequest;

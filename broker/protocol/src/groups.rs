@@ -11,7 +11,7 @@ mod verdict;
 use std::ops::Range;
 
 pub use self::history::History;
-pub use self::judge::judge;
+pub use self::judge::{judge, unused_after_ms};
 pub use self::sample::{MemberSample, PartitionSample, Sample, TopicSample};
 pub use self::verdict::Verdict;
 pub use crate::messages::group_topics::{GroupVerdict, LagPoint, OffsetRange, TopicVerdict};

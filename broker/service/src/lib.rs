@@ -31,6 +31,7 @@ pub use self::principal::{ConnectionState, Principal, hash};
 pub use self::produce::{NewRecord, Produced};
 pub use self::read::{Read, ReadSource};
 pub use self::reader::{Reader, RecordsAt};
+pub use self::records::expiry::expire_records;
 pub use self::registry::Schemas;
 pub use self::schemas::{ReadableSchemas, RecordDecoder};
 pub use self::sender::{ReadBudget, Sender};

@@ -111,6 +111,9 @@ pub struct Entry {
     pub bytes: u64,
     /// The largest timestamp of its batches.
     pub max_timestamp_ms: i64,
+    /// In a tiered partition, a time by which its batches had arrived at the leader. The default retention counts it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrival_ms: Option<i64>,
     /// [`Trailer::checksum`](crate::Trailer::checksum) of a data object, or 0 for a page.
     pub checksum: u32,
     /// Its last batch.

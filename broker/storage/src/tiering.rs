@@ -151,6 +151,14 @@ impl<'a> Retention<'a> {
     /// # Errors
     /// Those of the store; [`UploadError::LacksRemote`].
     pub async fn expired_offset(&self, now_ms: i64) -> Result<i64, UploadError> {
+        self.offset_older_than(self.log.config().retention.ms, now_ms).await
+    }
+
+    /// As [`Retention::expired_offset`], with `age_ms` in place of `retention.ms`.
+    ///
+    /// # Errors
+    /// As [`Retention::expired_offset`].
+    pub async fn offset_older_than(&self, age_ms: i64, now_ms: i64) -> Result<i64, UploadError> {
         let (config, mut offset) = (self.log.config(), self.log.tiered_start_offset());
         let retention = &config.retention;
         let Some(remote) = self.log.remote_range().filter(|_| retention.policy.delete) else {
@@ -172,9 +180,10 @@ impl<'a> Retention<'a> {
             entries.pop_front().filter(|(it, _)| it.start_offset < remote.end_offset)
         {
             let rest = bytes.saturating_sub(entry.bytes);
-            let is_old = retention.ms >= 0
+            let arrival_ms = entry.arrival_ms.filter(|_| retention.is_default).unwrap_or(-1);
+            let is_old = age_ms >= 0
                 && entry.max_timestamp_ms >= 0
-                && now_ms.saturating_sub(entry.max_timestamp_ms) > retention.ms;
+                && now_ms.saturating_sub(entry.max_timestamp_ms.max(arrival_ms)) > age_ms;
             if is_old || entry.end_offset <= offset || bytes_max.is_some_and(|max| rest >= max) {
                 (offset, bytes) = (offset.max(entry.end_offset), rest);
             } else if is_page {

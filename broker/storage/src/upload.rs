@@ -525,6 +525,7 @@ impl Upload<'_> {
                 end_offset: last.end_offset,
                 bytes: objects.iter().map(|it| it.bytes).sum(),
                 max_timestamp_ms: objects.iter().map(|it| it.max_timestamp_ms).max().unwrap_or(-1),
+                arrival_ms: objects.iter().filter_map(|object| object.arrival_ms).max(),
                 checksum: 0,
                 last_batch: last.last_batch,
             };

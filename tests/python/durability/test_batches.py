@@ -35,7 +35,7 @@ TOPICS = {
 def millrace(new_broker: Callable[..., Broker], broker_kind: str) -> Iterator[Commands]:
     if broker_kind != "millrace":
         pytest.skip("Kafka stores some unreadable batches, and drops those with a reused sequence")
-    broker = new_broker("batches", **{"log.retention.check.interval.ms": 200}).start()
+    broker = new_broker("batches", **{"log.retention.hours": 168, "log.retention.check.interval.ms": 200}).start()
     yield Commands(broker)
     broker.close()
 

@@ -11,7 +11,7 @@ SCRIPT = TESTS / "python" / "durability" / "scripts" / "write_without_timestamps
 @pytest.mark.xdist_group("timestamps")
 def test_retention_keeps_records_without_timestamps(new_broker):
     require("confluent-kafka")
-    broker = new_broker("timestamps", **{"log.retention.check.interval.ms": 500}).start()
+    broker = new_broker("timestamps", **{"log.retention.hours": 168, "log.retention.check.interval.ms": 500}).start()
     printed = run_python("confluent-kafka", SCRIPT, bootstrap=broker.bootstrap, timeout_s=240)
     assert printed.split() == ["0", "1", "-1"]
     broker.stop()

@@ -138,7 +138,7 @@ fn records_with_wrong_batch_timestamps_are_kept() {
     let mut connection = broker.connect();
     let written_ms = now_ms();
     for topic in ["librdkafka", "sarama", "expired"] {
-        broker.create_topic(topic, &[]);
+        broker.create_topic(topic, &[("retention.ms", "604800000")]);
     }
     // librdkafka with `timestamp=-1`, and Sarama before 1.45.1.
     for (topic, batch) in [

@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::{DirEntry, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
 
@@ -89,6 +90,10 @@ impl Disk for OsDisk {
             fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS))
         }
     }
+}
+
+pub(super) fn set_modified(path: &Path, modified_ms: i64) -> io::Result<()> {
+    File::open(path)?.set_modified(UNIX_EPOCH + Duration::from_millis(modified_ms.max(0).unsigned_abs()))
 }
 
 pub(super) fn space(path: &Path) -> io::Result<DiskSpace> {

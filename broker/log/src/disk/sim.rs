@@ -497,6 +497,13 @@ impl Disk for SimDisk {
         Ok(FileStat { len: inode.contents.len() as u64, modified_ms: inode.modified_ms })
     }
 
+    fn set_modified(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+        let mut state = self.of_process()?;
+        let number = state.lookup(path)?.ok_or(io::ErrorKind::IsADirectory)?;
+        state.file(number)?.modified_ms = modified_ms;
+        Ok(())
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.of_process()?;
         if state.lookup(path)?.is_some() {

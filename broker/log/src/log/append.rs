@@ -452,7 +452,7 @@ impl Log {
         }
 
         let defaults = SegmentConfig::default();
-        let retention_ms = config.queue_retention_ms.unwrap_or(retention.ms);
+        let retention_ms = config.leader_retention_ms.unwrap_or(retention.ms);
         let (limit_ms, limit_bytes) = config
             .tiering
             .map_or((retention_ms, retention.bytes), |local| (local.local_ms, local.local_bytes));

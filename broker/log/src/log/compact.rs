@@ -336,6 +336,7 @@ impl Log {
         }
         result.set_end_snapshot(group.last().and_then(|last| last.end_snapshot()));
         result.complete_indexes()?;
+        result.inherit_arrival(group);
         result.sync_log()?;
         result.sync_indexes()?;
         Ok(Some(result))

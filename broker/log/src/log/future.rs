@@ -156,6 +156,8 @@ impl FutureLog {
             if disk.stat(&path).map_err(LogError::storage("stat", &path))?.len != segment.size_bytes() {
                 return Err(LogError::BadFile { path, reason: "the copy has another size".to_owned() });
             }
+            // If that fails, the records only stay longer.
+            let _ = segment.modified_ms().map(|arrival_ms| disk.set_modified(&path, arrival_ms));
             kept.insert(path);
         }
         let entries = disk.list(&self.dir).map_err(LogError::storage("list", &self.dir))?;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Log;
+use super::arrival::outlasts_timestamps;
 use crate::LogError;
 use crate::config::RetentionConfig;
 use crate::files::remove_if_exists;
@@ -15,6 +16,15 @@ use crate::segment::{Segment, remove_segment};
 
 /// Segments whose files are renamed to `.deleted`: base offset, and the time at which the files are removed.
 pub(super) type DeletedFiles = Vec<(i64, i64)>;
+
+/// How much space the disk of a log has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Room {
+    Enough,
+    /// Too little to keep expired records for their readers.
+    Crowded,
+    Full,
+}
 
 /// Serializes retention, compaction, truncation and closing. Retention and compaction are skipped while the lock
 /// is held. The others wait for it, and interrupt a running compaction, which may take minutes.
@@ -139,24 +149,32 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`].
     pub fn apply_retention(&self, now_ms: i64) -> Result<usize, LogError> {
-        self.delete_segments(now_ms, false)
+        self.delete_segments(now_ms, Room::Enough)
     }
 
-    /// As [`Log::apply_retention`], and also deletes expired records above the high watermark. If the disks of all replicas are
-    /// full, they cannot be committed, and would keep their whole segment. The active segment is deleted too if all its
-    /// records are before the start of the log.
+    /// As [`Log::apply_retention`], but the default retention does not wait for the leader, which waits for readers.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`].
+    pub fn apply_retention_on_crowded_disk(&self, now_ms: i64) -> Result<usize, LogError> {
+        self.delete_segments(now_ms, Room::Crowded)
+    }
+
+    /// As [`Log::apply_retention_on_crowded_disk`], and also deletes expired records above the high watermark. If the disks of all
+    /// replicas are full, they cannot be committed, and would keep their whole segment. The active segment is deleted too if all
+    /// its records are before the start of the log.
     ///
     /// # Errors
     /// [`LogError::Storage`].
     pub fn apply_retention_on_full_disk(&self, now_ms: i64) -> Result<usize, LogError> {
-        self.delete_segments(now_ms, true)
+        self.delete_segments(now_ms, Room::Full)
     }
 
-    fn delete_segments(&self, now_ms: i64, is_disk_full: bool) -> Result<usize, LogError> {
+    fn delete_segments(&self, now_ms: i64, room: Room) -> Result<usize, LogError> {
         let Some(mut deleted_files) = self.try_lock_maintenance() else {
             return Ok(0);
         };
-        let config = self.config();
+        let (config, is_disk_full) = (self.config(), room == Room::Full);
         let (segments, end_offset) = {
             let view = self.view.read();
             (view.segments.clone(), view.end_offset)
@@ -164,6 +182,16 @@ impl Log {
         // The remote records are older, so they expire first. The leader decides that with the manifest.
         let (mut retention, has_remote) = (config.retention.clone(), self.remote_range().is_some());
         retention.policy.delete &= !has_remote;
+        if let Some(due_ms) =
+            config.leader_retention_ms.filter(|_| retention.is_default && retention.policy.delete)
+        {
+            if room != Room::Enough && retention.ms >= 0 {
+                retention.ms = due_ms;
+            }
+            if room == Room::Enough && outlasts_timestamps(&segments, due_ms, now_ms)? {
+                self.roll_if_unchanged(end_offset, now_ms)?;
+            }
+        }
         if self.awaits_cleaning(&config) {
             let first_dirty_offset = self.first_dirty_offset();
             let clean =
@@ -252,7 +280,11 @@ impl Log {
             let is_expired = retention.policy.delete
                 && retention.ms >= 0
                 && is_old()?
-                && segment.verify_max_timestamp().and_then(|()| is_old())?;
+                && if retention.is_default {
+                    now_ms.saturating_sub(segment.arrival_ms(now_ms)?) > retention.ms
+                } else {
+                    segment.verify_max_timestamp().and_then(|()| is_old())?
+                };
             // A repair leaves an empty segment if the other replicas have deleted its records.
             let is_empty =
                 retention.policy.delete && size == 0 && segment.damage().is_empty() && self.is_replicated();

@@ -284,8 +284,14 @@ impl Repair {
 
     fn overwrite(&self) -> Result<(), LogError> {
         let file = self.segment.log_file();
+        // Appends to the active segment may renew its arrival meanwhile.
+        let is_active = self.segment.base_offset() == self.log.active_segment_offset();
+        let arrival_ms = self.segment.modified_ms().ok().filter(|_| !is_active);
         let written = file.writer()?.write_all_at(&mut [IoSlice::new(&self.pending)], self.bytes.start);
         written.map_err(file.storage_error("write"))?;
+        if let Some(arrival_ms) = arrival_ms {
+            self.segment.set_modified_ms(arrival_ms);
+        }
         self.segment.sync_log().inspect_err(|error| {
             if error.is_failed_sync() {
                 // The next start copies segments that are listed as damaged. Without the list, a later scan finds the damage.
@@ -335,6 +341,7 @@ impl Repair {
             )?;
         }
         staged.replace_txn_index(&aborted)?;
+        staged.inherit_arrival(std::slice::from_ref(&old));
         staged.sync_log()?;
         staged.sync_indexes()?;
         // Damaged segments stay in the list, which does not have their size.

@@ -1,5 +1,6 @@
 //! Tests of whole logs on a simulated disk.
 
+mod arrival;
 mod basics;
 mod compaction;
 mod crashes;

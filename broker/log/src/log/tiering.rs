@@ -341,6 +341,7 @@ impl Log {
         let retention = RetentionConfig {
             policy: CleanupPolicy { delete: true, compact: false },
             ms: tiering.local_ms,
+            is_default: false,
             bytes: tiering.local_bytes,
             file_delete_delay_ms: 0,
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Scope;
 use super::lookup::{check_key_length, nearest_name, topic_def, topic_defs};
-use super::resolve::{ConfigLayers, ConfigMap, effective};
+use super::resolve::{ConfigLayers, ConfigMap, ConfigSource, effective, resolve};
 use super::value::{ConfigError, ConfigValue};
 
 /// The default of `max.decompressed.message.bytes`.
@@ -30,6 +30,8 @@ pub struct SegmentConfig {
 pub struct RetentionConfig {
     /// `retention.ms`; `None` means forever.
     pub ms: Option<u64>,
+    /// Whether nobody has set `retention.ms`, for the topic or for the brokers.
+    pub is_default: bool,
     /// `retention.bytes`; `None` means no limit.
     pub bytes: Option<u64>,
     /// `file.delete.delay.ms`.
@@ -174,6 +176,7 @@ impl TopicConfig {
             },
             retention: RetentionConfig {
                 ms: u64::try_from(values.i64("retention.ms")).ok(),
+                is_default: values.is_default("retention.ms"),
                 bytes: u64::try_from(values.i64("retention.bytes")).ok(),
                 file_delete_delay_ms: values.u64("file.delete.delay.ms"),
             },
@@ -216,6 +219,10 @@ struct Values<'a> {
 impl Values<'_> {
     fn value(&self, name: &str) -> Option<ConfigValue> {
         effective(topic_def(name)?, self.layers)
+    }
+
+    fn is_default(&self, name: &str) -> bool {
+        topic_def(name).is_some_and(|def| resolve(def, self.layers).source == ConfigSource::Default)
     }
 
     fn i64(&self, name: &str) -> i64 {

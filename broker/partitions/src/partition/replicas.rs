@@ -520,7 +520,11 @@ impl Partition {
         let bytes = records.len();
         if bytes > 0 {
             self.data_dir.allocate(bytes)?;
+            let fetch_offset = self.log.end_offset();
             if let Some(info) = self.append_as_follower(records).map_err(|error| self.log_failure(error))? {
+                if fetch_offset < data.high_watermark {
+                    self.log.set_arrival(info.base_offset, Some(data.arrival_ms).filter(|ms| *ms >= 0));
+                }
                 // The caller flushes them before it fetches again, because the next Fetch acknowledges the records.
                 if info.needs_flush {
                     self.flush_required_to.fetch_max(info.last_offset + 1, Ordering::AcqRel);

@@ -25,6 +25,12 @@ const POLL_MAX_MS: u32 = 600_000;
 /// further hours.
 const PERIOD_MAX_MS: u32 = 300_000;
 
+/// How long a group with this patience can be without members and commits before it is `unused`.
+#[must_use]
+pub fn unused_after_ms(patience_ms: i64) -> i64 {
+    UNUSED_AFTER_MS.max(patience_ms.saturating_mul(2))
+}
+
 /// Adds a sample to the history, and returns the verdict on each of its topics, without a group id.
 ///
 /// Call it at least every 30 seconds. `patience` is the group's `consumer.patience.ms`: how long records may wait for their
@@ -424,7 +430,7 @@ impl<'a> Round<'a> {
 
         let idle_ms = topic.sample.commit_age_ms.unwrap_or(0).min(age_ms(topic.history.members_ms));
         let is_idle = match topic.commits {
-            Commits::Here => idle_ms > UNUSED_AFTER_MS.max(2 * i64::from(patience_ms)),
+            Commits::Here => idle_ms > unused_after_ms(patience_ms.into()),
             _ => !(topic.sample.is_dormant && track.is_waiting()),
         };
         if is_idle && !has_members && !is_crashing && !topic.sample.is_listed {

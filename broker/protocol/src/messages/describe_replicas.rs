@@ -6,6 +6,9 @@ use super::*;
 #[message(versions = "0", flexible = "0+")]
 pub struct DescribeReplicasRequest {
     pub replicas: Vec<DescribeReplicasRequestReplica>,
+    /// Asks for `older_offset`, unless it is negative.
+    #[field(versions = "0+", tag = 0, default = -1, ignorable)]
+    pub age_ms: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -48,6 +51,9 @@ pub struct DescribeReplicasResponseReplica {
     pub is_new: bool,
     /// Whether the broker is storing a response of the leader. Then it is not the network that keeps it from fetching.
     pub is_storing: bool,
+    /// The default retention counts the records before this offset as older than `age_ms`. -1 if that is not known.
+    #[field(versions = "0+", tag = 0, default = -1, ignorable)]
+    pub older_offset: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

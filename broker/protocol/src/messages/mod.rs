@@ -51,6 +51,7 @@ pub mod describe_log_dirs;
 pub mod describe_log_dirs_v5;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_readers;
 pub mod describe_replicas;
 pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;

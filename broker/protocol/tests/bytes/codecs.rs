@@ -82,6 +82,7 @@ macro_rules! requests_and_responses {
                 ApiKey::BackupStep => m::backup::BackupStepRequest::decode(&mut reader, version).map(drop),
                 ApiKey::DescribeBackup => m::describe_backup_v1::DescribeBackupRequest::decode(&mut reader, version).map(drop),
                 ApiKey::TakeOverBackup => m::backup::TakeOverBackupRequest::decode(&mut reader, version).map(drop),
+                ApiKey::DescribeReaders => m::describe_readers::DescribeReadersRequest::decode(&mut reader, version).map(drop),
                 ApiKey::FetchLocalStart => m::fetch_local_start::FetchLocalStartRequest::decode(&mut reader, version).map(drop),
             }
         }

@@ -25,11 +25,15 @@ const UNSTABLE: [(&str, &str); 8] = [
 /// A field that only the withdrawn version 0 had.
 const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 
+/// A tagged field that Millrace adds to a message of Kafka.
+const OWN_FIELD: &str = "    pub arrival_ms: i64,";
+
 /// The files with messages that Kafka does not have.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     "backup.rs",
     "describe_backup_v1.rs",
     "describe_clients.rs",
+    "describe_readers.rs",
     "describe_replicas.rs",
     "fetch_local_start.rs",
     "group_topics.rs",
@@ -91,7 +95,7 @@ fn snake_case(name: &str) -> String {
 fn declarations(source: &str) -> Declarations {
     let mut declarations = Declarations::default();
     let (mut is_message, mut current) = (false, String::new());
-    for line in source.lines() {
+    for line in source.lines().filter(|line| *line != OWN_FIELD) {
         if let Some(rest) = line.strip_prefix("pub struct ") {
             current = rest.split([' ', '{']).next().expect("a name").to_owned();
             declarations.structures.insert(current.clone(), Fields::new());

@@ -85,6 +85,10 @@ impl Disk for ReservingDisk {
         self.disk.stat(path)
     }
 
+    fn set_modified(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+        self.disk.set_modified(path, modified_ms)
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.disk.list(path)
     }

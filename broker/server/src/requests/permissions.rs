@@ -149,6 +149,7 @@ refusable! {
     m::describe_client_quotas::DescribeClientQuotasRequest: error_message,
     m::describe_log_dirs_v5::DescribeLogDirsRequest,
     m::describe_quorum::DescribeQuorumRequest: error_message,
+    m::describe_readers::DescribeReadersRequest,
     m::describe_user_scram_credentials::DescribeUserScramCredentialsRequest: error_message,
     m::end_quorum_epoch::EndQuorumEpochRequest,
     m::envelope::EnvelopeRequest,

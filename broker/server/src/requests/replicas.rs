@@ -28,7 +28,7 @@ pub(super) async fn describe_replicas(
     let services = Arc::clone(services);
     let replicas = blocking::run(move || {
         let replicas = request.replicas.iter().map(|replica| {
-            describe(&services, replica, may_flush)
+            describe(&services, replica, may_flush, request.age_ms)
                 .or_else(|error_code| describe_replaced(&services, replica).ok_or(error_code))
                 .unwrap_or_else(|error_code| DescribeReplicasResponseReplica {
                     error_code,
@@ -73,6 +73,7 @@ fn describe(
     services: &Services,
     replica: &DescribeReplicasRequestReplica,
     may_flush: bool,
+    age_ms: i64,
 ) -> Result<DescribeReplicasResponseReplica, ErrorCode> {
     let partition = services.partitions.replica(replica.topic_id, replica.partition_index)?;
     if partition.data_dir().is_hung() {
@@ -104,5 +105,9 @@ fn describe(
         is_new: log.is_incomplete(),
         is_storing: services.fetchers.is_storing(leader_id),
         is_outdated: log.outdated_to().is_some(),
+        older_offset: (age_ms >= 0)
+            .then(|| log.offset_older_than(age_ms, now_ms()).ok())
+            .flatten()
+            .unwrap_or(-1),
     })
 }

@@ -22,6 +22,7 @@ mod network;
 mod recovery;
 mod repairs;
 mod restores;
+mod retention;
 mod scenarios;
 mod seeds;
 mod system;

@@ -8,9 +8,9 @@ use millrace_runtime::blocking::ThreadPool;
 use millrace_runtime::clock::{next_tick, now_ms};
 use millrace_runtime::{Tasks, blocking};
 use millrace_service::controller::run_elections;
-use millrace_service::coordinators;
 use millrace_service::jobs::{watch_backlogs, watch_deleted_jobs};
 use millrace_service::lag::{watch_groups, watch_retention};
+use millrace_service::{coordinators, expire_records};
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -53,6 +53,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(Arc::clone(&services.service).send_scheduled_jobs());
     tasks.spawn(Arc::clone(&services.queues).resume_dead_letters());
     tasks.spawn(watch_backlogs(Arc::clone(&services.service)));
+    tasks.spawn(expire_records(Arc::clone(&services.service)));
     tasks.spawn(watch_deleted_jobs(Arc::clone(&services.service)));
 }
 

@@ -77,6 +77,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         self.disk.stat(path)
     }
 
+    fn set_modified(&self, path: &Path, modified_ms: i64) -> io::Result<()> {
+        self.writes_in(path).watch(Duration::ZERO, || self.disk.set_modified(path, modified_ms))
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.disk.list(path)
     }

@@ -1,6 +1,6 @@
 //! What this node knows about the backup of its cluster, for metrics, the status page and DescribeBackup.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use millrace_protocol::Uuid;
@@ -20,6 +20,17 @@ pub struct BackupStatus {
     stores: Vec<Store>,
     /// Oldest first.
     deletions: Mutex<VecDeque<(Instant, String, Uuid)>>,
+    /// The remote records that the default retention may delete, by topic and partition. The next expiry takes them.
+    pub(crate) expired: Mutex<BTreeMap<(Uuid, i32), Expired>>,
+}
+
+/// How far the records of a partition have expired.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Expired {
+    /// The records before this offset are beyond their retention.
+    pub(crate) due: i64,
+    /// Those before this one have also waited for their readers as long as they may.
+    pub(crate) overdue: i64,
 }
 
 /// The backup as this node has last seen it, and this node's part in it.
@@ -56,7 +67,7 @@ impl BackupStatus {
     /// It counts the requests to `stores`.
     #[must_use]
     pub fn new(stores: Vec<Store>) -> Self {
-        Self { state: Mutex::default(), stores, deletions: Mutex::default() }
+        Self { state: Mutex::default(), stores, deletions: Mutex::default(), expired: Mutex::default() }
     }
 
     /// Notes that a topic has just been deleted.

@@ -1,5 +1,6 @@
-//! The operations that write and read records.
+//! The operations that write, read and delete records.
 
+pub(crate) mod expiry;
 pub(crate) mod produce;
 pub(crate) mod read;
 pub(crate) mod reader;

@@ -113,12 +113,14 @@ impl Upload<'_> {
         let Some(last_batch) = batches.last else { return Ok(None) };
         let (log, end_offset, compacted_to) =
             (Arc::clone(self.log), batches.offsets.end, batches.compacted_to);
-        let object = readers
+        let (object, arrival_ms) = readers
             .run(move || {
                 if batches.is_suspect && batches.finds_damage(&log) {
                     return Err(UploadError::Damaged(start));
                 }
-                DataObject::from_batches(std::mem::take(&mut batches.bytes)).map_err(|_| batches.damage(&log))
+                let object = DataObject::from_batches(std::mem::take(&mut batches.bytes))
+                    .map_err(|_| batches.damage(&log))?;
+                Ok((object, log.is_tiered().then(|| log.arrival_ms(end_offset - 1)).flatten()))
             })
             .await?;
         let entry = Entry {
@@ -127,6 +129,7 @@ impl Upload<'_> {
             end_offset,
             bytes: object.bytes().len() as u64,
             max_timestamp_ms: object.trailer().max_timestamp_ms,
+            arrival_ms,
             checksum: object.trailer().checksum,
             last_batch,
         };

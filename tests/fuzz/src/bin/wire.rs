@@ -34,6 +34,7 @@ fn decode_frame(frame: &[u8]) {
         DescribeBackup = 0, describe_backup_v1::DescribeBackupRequest;
         TakeOverBackup = 0, backup::TakeOverBackupRequest;
         FetchLocalStart = 0, fetch_local_start::FetchLocalStartRequest;
+        DescribeReaders = 0, describe_readers::DescribeReadersRequest;
         AcquireJobs = 0, jobs::AcquireJobsRequest;
         AcknowledgeJobs = 0, jobs::AcknowledgeJobsRequest;
         SchemaRegistry = 0, schema_registry::SchemaRegistryRequest;

@@ -620,6 +620,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::BackupStep => c.send(CLUSTER, new!(backup::BackupStepRequest {})),
         ApiKey::DescribeBackup => c.send(CLUSTER, m::describe_backup_v1::DescribeBackupRequest::default()),
         ApiKey::TakeOverBackup => c.send(CLUSTER, new!(backup::TakeOverBackupRequest {})),
+        ApiKey::DescribeReaders => c.send(CLUSTER, new!(describe_readers::DescribeReadersRequest {})),
         ApiKey::FetchLocalStart => c.send(CLUSTER, new!(fetch_local_start::FetchLocalStartRequest {})),
         ApiKey::ResignReplicas => c.send(CLUSTER, new!(resign_replicas::ResignReplicasRequest {})),
         ApiKey::DescribeClients => c.send(OMITS, m::describe_clients::DescribeClientsRequest::default()),

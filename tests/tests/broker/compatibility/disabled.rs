@@ -32,6 +32,7 @@ const NOT_COMPARED: &[(&str, &[i16])] = &[
         "DescribeReplicas and the APIs of backups and tiering, which only Millrace has",
         &[1000, 1002, 1003, 1004, 1005],
     ),
+    ("DescribeReaders, which only Millrace has", &[1006]),
     ("AcquireJobs and AcknowledgeJobs, which only Millrace has", &[1010, 1011]),
     ("SchemaRegistry, which only Millrace has", &[1020]),
     ("ScheduledJobs, which only Millrace has", &[1030]),

@@ -164,7 +164,7 @@ fn keeps_less(key: &str, source: &str, target: &str) -> bool {
 }
 
 /// What a new topic would get (KIP-525), or Kafka's defaults if the cluster does not tell.
-async fn cluster_defaults(session: &Session, name: &str) -> Result<Values, Failure> {
+pub(crate) async fn cluster_defaults(session: &Session, name: &str) -> Result<Values, Failure> {
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: 1,

@@ -80,6 +80,7 @@ impl Loader<'_> {
             if let Err(error) = copied.and_then(|()| copy.sync_log()) {
                 return remove_segment(self.pool, self.dir, base_offset, Stage::Cleaned).and(Err(error));
             }
+            copy.inherit_arrival(std::slice::from_ref(segment));
             copy.log_file().rename(Stage::Live)?;
             segment.close_files();
             segment.log_file().sync_dir()?;

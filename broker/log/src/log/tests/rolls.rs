@@ -91,7 +91,7 @@ fn old_records_and_a_tiny_retention_make_few_files() {
 #[test]
 fn a_queue_frees_the_records_before_its_start() {
     let fixture =
-        Fixture::with(|config| (config.retention.ms, config.queue_retention_ms) = (-1, Some(DAY_MS)));
+        Fixture::with(|config| (config.retention.ms, config.leader_retention_ms) = (-1, Some(DAY_MS)));
     let log = fixture.open();
     for hour in 0..240 {
         let now_ms = NOW_MS + hour * HOUR_MS;

@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_client::DEFAULT_RETENTION_MS;
 use millrace_client::net::ConnectionKind;
 use millrace_metadata::config::{RetentionConfig, TopicConfig};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Partition;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use millrace_protocol::messages::describe_replicas::{
+    DescribeReplicasRequest, DescribeReplicasRequestReplica,
+};
 use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
 
@@ -25,6 +29,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// A record is at risk when it has used this part of `retention.ms` or `retention.bytes`.
 const AT_RISK_FROM: f64 = 0.8;
+/// Under the default retention, the age also counts from a record's arrival.
+const DEFAULT_RISK_MS: i64 = (DEFAULT_RETENTION_MS as f64 * AT_RISK_FROM) as i64;
 /// A larger lag is searched for transaction markers only when it is at risk.
 const MARKERS_MAX: i64 = 100;
 
@@ -68,7 +74,8 @@ impl Check<'_> {
         let (name, settings) = (&self.image.topics.by_id(topic_id)?.name, self.service.config.load());
         let layers =
             self.image.configs.topic_layers(name, &settings.node_id.to_string(), &settings.properties);
-        let config = TopicConfig::resolve(&layers);
+        let mut config = TopicConfig::resolve(&layers);
+        config.retention.is_default &= self.image.has_safe_defaults();
         config.cleanup.delete.then_some(config.retention)
     }
 
@@ -89,7 +96,7 @@ impl Check<'_> {
             positions.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
         let remote_ends = self.service.leaders().remote_offsets(self.image, remote, TIMEOUT).await;
         let (mut behind, mut retentions) = (Vec::new(), HashMap::new());
-        let (mut remote_times, mut remote_sizes) = (BTreeMap::new(), Vec::new());
+        let (mut remote_times, mut remote_ages, mut remote_sizes) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut passed_ends = BTreeMap::new();
         for (id, (offset, fastest)) in positions {
             let replica = self.replica(id);
@@ -110,7 +117,11 @@ impl Check<'_> {
                 // In a tiered topic, each search would download records.
                 let is_tiered =
                     self.image.topics.by_id(id.0).is_some_and(|topic| self.image.is_tiered(&topic.name));
-                remote_times.extend(safe_ms.filter(|_| !is_tiered).map(|ms| (id, ms)));
+                if retention.is_default && !is_tiered {
+                    remote_ages.push(id);
+                } else {
+                    remote_times.extend(safe_ms.filter(|_| !is_tiered).map(|ms| (id, ms)));
+                }
                 remote_sizes.extend(retention.bytes.map(|_| id));
             }
             behind.push((id, offset..end, safe_ms, retention.bytes));
@@ -121,8 +132,10 @@ impl Check<'_> {
         }
         let ids = behind.iter().map(|(id, ..)| *id).collect();
         let starts = groups.log_starts(self.image, ids).await;
-        let remote_times =
+        let mut remote_times =
             self.service.leaders().remote_offsets(self.image, remote_times, SEARCH_TIMEOUT).await;
+        remote_times
+            .extend(self.remote_ages(remote_ages).await.into_iter().map(|(id, offset)| (id, Ok(offset))));
         let remote_sizes = self.remote_sizes(remote_sizes).await;
         let logs = behind.into_iter().filter_map(|(id, unread, safe_ms, bytes_max)| {
             let (start, end) = (*starts.get(&id)?, unread.end);
@@ -130,8 +143,12 @@ impl Check<'_> {
                 Some(replica) => {
                     let local_start =
                         replica.log().remote_range().map_or(start, |remote| remote.end_offset.max(start));
-                    let by_time =
-                        safe_ms.and_then(|ms| first_since(&replica, ms, unread.start < local_start));
+                    let is_remote = unread.start < local_start;
+                    let by_time = if replica.log().config().retention.is_default && !is_remote {
+                        replica.log().offset_older_than(DEFAULT_RISK_MS, self.now_ms).ok()
+                    } else {
+                        safe_ms.and_then(|ms| first_since(&replica, ms, is_remote))
+                    };
                     (by_time, Some(replica.size_bytes()), local_start)
                 }
                 None => (
@@ -152,6 +169,36 @@ impl Check<'_> {
             Some((id, Log { start, end, safe_from: by_time.max(by_size).unwrap_or(start).min(end) }))
         });
         blocking::in_place(|| logs.collect())
+    }
+
+    /// The offsets before which the default retention puts the records of partitions at risk, according to their leaders.
+    async fn remote_ages(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, i64)> {
+        let mut by_leader: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        for id in ids {
+            let Some(partition) = self.image.topics.by_id(id.0).and_then(|topic| topic.partition(id.1))
+            else {
+                continue;
+            };
+            by_leader.entry(partition.leader).or_default().push(id);
+        }
+        let (peers, mut offsets) = (&self.service.peers, Vec::new());
+        for (leader, ids) in by_leader {
+            let Some(address) = peers.address(self.image, leader) else { continue };
+            let replicas = ids.iter().map(|&(topic_id, partition_index)| DescribeReplicasRequestReplica {
+                topic_id,
+                partition_index,
+                flush_offset: -1,
+            });
+            let request = DescribeReplicasRequest { replicas: replicas.collect(), age_ms: DEFAULT_RISK_MS };
+            let Ok(response) = peers.call(&address, ConnectionKind::Shared, request, SEARCH_TIMEOUT).await
+            else {
+                continue;
+            };
+            let found =
+                ids.into_iter().zip(response.replicas).map(|(id, replica)| (id, replica.older_offset));
+            offsets.extend(found.filter(|(_, offset)| *offset >= 0));
+        }
+        offsets
     }
 
     /// The sizes of partitions on their leaders.

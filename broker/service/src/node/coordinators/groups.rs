@@ -7,6 +7,7 @@ mod histories;
 mod losses;
 mod marks;
 mod new_topics;
+mod readers;
 mod share;
 mod starts;
 mod transactions;

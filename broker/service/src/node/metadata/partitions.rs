@@ -4,11 +4,12 @@ mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use millrace_log::config::{
     CleanupPolicy, CompactionConfig, CompressionPolicy, FlushConfig, MessageConfig, ProducerConfig,
-    RetentionConfig, SegmentConfig, TieringConfig,
+    READERS_WAIT_MAX_MS, RetentionConfig, SegmentConfig, TieringConfig,
 };
 use millrace_log::{LogConfig, LogDir, LogError, TopicPartition};
 use millrace_metadata::config::{BacklogConfig, CompressionType, Hold, Tiering, TimestampType, TopicConfig};
@@ -45,6 +46,8 @@ pub struct PartitionPublisher {
     metrics: Arc<Metrics>,
     moved: Mutex<MovedReplicas>,
     has_moved: Notify,
+    /// [`ClusterImage::has_safe_defaults`] of the last image.
+    has_safe_defaults: AtomicBool,
 }
 
 /// The data directories of replicas for which the metadata names another one, by topic id and partition.
@@ -54,6 +57,7 @@ impl MetadataPublisher for PartitionPublisher {
     /// Opens all replicas of this broker.
     fn start(&self, image: &ClusterImage) {
         self.follow_config();
+        self.has_safe_defaults.store(image.has_safe_defaults(), Ordering::Relaxed);
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
         self.partitions.replace_topics(&image.topics);
         image.topics.iter().for_each(|topic| self.update_hold(image, topic));
@@ -77,9 +81,12 @@ impl MetadataPublisher for PartitionPublisher {
             self.partitions.released().set(topic.id, None);
             self.partitions.set_mirror_phase(topic.id, None);
         }
+        let is_safe = image.has_safe_defaults();
+        let has_new_defaults =
+            self.has_safe_defaults.swap(is_safe, Ordering::Relaxed) != is_safe || delta.broker_configs;
         let is_configured =
-            |topic: &TopicImage| delta.broker_configs || delta.topic_configs.contains(&*topic.name);
-        let configured: Vec<_> = if delta.broker_configs {
+            |topic: &TopicImage| has_new_defaults || delta.topic_configs.contains(&*topic.name);
+        let configured: Vec<_> = if has_new_defaults {
             image.topics.iter().collect()
         } else {
             delta.topic_configs.iter().filter_map(|name| image.topics.by_name(name)).collect()
@@ -111,7 +118,15 @@ impl PartitionPublisher {
     /// Opens no partition before it gets its first image.
     pub fn new(partitions: Arc<Partitions>, config: Arc<LiveConfig>, metrics: Arc<Metrics>) -> Self {
         let node_id = config.load().node_id;
-        Self { node_id, partitions, config, metrics, moved: Mutex::default(), has_moved: Notify::new() }
+        Self {
+            node_id,
+            partitions,
+            config,
+            metrics,
+            moved: Mutex::default(),
+            has_moved: Notify::new(),
+            has_safe_defaults: AtomicBool::new(false),
+        }
     }
 
     fn follow_config(&self) {
@@ -374,14 +389,16 @@ impl PartitionPublisher {
             // The default of the brokers may have changed since the topic's settings were checked.
             logs.retention.policy.compact = false;
         }
+        logs.retention.is_default = resolved.retention.is_default && image.has_safe_defaults();
+        let has_queue = BacklogConfig::of(image.configs.of(ResourceType::Topic, &topic.name)).queue.is_some();
+        if has_queue || logs.retention.is_default {
+            // The leader moves the start of the log when the expired records are read.
+            logs.leader_retention_ms = Some(logs.retention.ms);
+            logs.retention.ms = if has_queue { -1 } else { logs.retention.ms + READERS_WAIT_MAX_MS };
+        }
         if image.topic_restore(topic.id).is_some() {
             // The records have aged in the backup, where no consumer could read them.
             (logs.retention.ms, logs.compaction.keeps_tombstones) = (-1, true);
-        }
-        if BacklogConfig::of(image.configs.of(ResourceType::Topic, &topic.name)).queue.is_some() {
-            // The leader moves the start of the log when the queue has finished the expired records.
-            logs.queue_retention_ms = Some(logs.retention.ms);
-            logs.retention.ms = -1;
         }
         (resolved, Arc::new(logs))
     }
@@ -433,6 +450,7 @@ fn to_log_config(topic: &TopicConfig, producers: ProducerConfig) -> LogConfig {
         retention: RetentionConfig {
             policy: CleanupPolicy { delete: cleanup.delete, compact: cleanup.compact },
             ms: limit(retention.ms),
+            is_default: false,
             bytes: limit(retention.bytes),
             file_delete_delay_ms: ms(retention.file_delete_delay_ms),
         },
@@ -462,7 +480,7 @@ fn to_log_config(topic: &TopicConfig, producers: ProducerConfig) -> LogConfig {
         },
         producers,
         tiering: None,
-        queue_retention_ms: None,
+        leader_retention_ms: None,
     }
 }
 

@@ -1,5 +1,4 @@
-//! Applies `retention.queue` and `backlog.max.bytes` to the partitions that this broker leads. No replica of such a topic deletes
-//! records by their age. The leader moves the start of the log instead, and the followers copy that.
+//! Applies `backlog.max.bytes` to the partitions that this broker leads, and finds the settings that could delete a queue's jobs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,11 +9,10 @@ use millrace_metadata::config::{BacklogConfig, TopicConfig};
 use millrace_metadata::image::{ClusterImage, ResourceType};
 use millrace_partitions::{Failure, Partition};
 use millrace_runtime::blocking;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tracing::{debug, warn};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 use crate::append::FullPartitions;
-use crate::sender::AVAILABLE_MAX;
 use crate::service::Service;
 
 /// A partition can exceed its limit by what it gets in this time.
@@ -30,10 +28,7 @@ struct Backlog {
 
 /// Runs until it is cancelled.
 pub async fn watch_backlogs(service: Arc<Service>) {
-    tokio::join!(limit_sizes(&service), expire_finished(&service));
-}
-
-async fn limit_sizes(service: &Service) {
+    let service = &*service;
     let (mut metadata, mut topics) = (service.metadata.subscribe(), Vec::new());
     metadata.mark_changed();
     loop {
@@ -59,21 +54,6 @@ async fn limit_sizes(service: &Service) {
         let full: Vec<_> = checks.buffer_unordered(CONCURRENT_PARTITIONS_MAX).collect().await;
         service.appender.full.set(BTreeSet::from_iter(full.into_iter().flatten()));
         sleep(SIZE_INTERVAL).await;
-    }
-}
-
-async fn expire_finished(service: &Service) {
-    loop {
-        let interval = service.config.load().log.retention_check_interval;
-        sleep(interval.max(SIZE_INTERVAL)).await;
-        let backlogs = led(service, &topics_with_settings(&service.metadata.load()));
-        let expire = |backlog: Backlog| async move {
-            let deadline = Instant::now() + AVAILABLE_MAX;
-            if let Ok(Err(failure)) = timeout_at(deadline, backlog.expire(service, deadline)).await {
-                debug!(partition = %backlog.partition.log().partition(), "finished jobs stay until the next check: {}", failure.code);
-            }
-        };
-        stream::iter(backlogs).for_each_concurrent(CONCURRENT_PARTITIONS_MAX, expire).await;
     }
 }
 
@@ -108,38 +88,6 @@ impl Backlog {
             None => 0,
         };
         Ok(blocking::run(move || partition.log().size_bytes_from(start_offset)).await? >= bytes_max)
-    }
-
-    /// Deletes the records that are both expired and finished.
-    async fn expire(&self, service: &Service, deadline: Instant) -> Result<(), Failure> {
-        let (Some(group), Some(before_ms)) = (&self.queue, self.expiry_ms(service)) else { return Ok(()) };
-        let partition = Arc::clone(&self.partition);
-        let (log_start, end, epoch) =
-            (partition.log_start_offset(), partition.high_watermark(), partition.leader_epoch());
-        let first_young =
-            partition.read_before(deadline, move |partition| partition.offset_at(before_ms)).await?;
-        let expired = first_young.map_or(end, |found| found.offset);
-        if expired <= log_start || service.queues.summary(group, &partition).await?.start_offset <= log_start
-        {
-            return Ok(());
-        }
-        let offset = service.queues.verified_start_offset(group, &partition).await?.min(expired);
-        if offset > log_start && partition.is_leader_since(epoch) && !partition.log().needs_repair() {
-            blocking::run(move || partition.delete_records(offset)).await?;
-        }
-        Ok(())
-    }
-
-    /// The time before which records have expired. `None` while the log's own retention would not apply either.
-    fn expiry_ms(&self, service: &Service) -> Option<i64> {
-        let log = self.partition.log().config();
-        // Restores and holds pause all expiry, including that of tombstones.
-        if !log.retention.policy.delete || log.compaction.keeps_tombstones {
-            return None;
-        }
-        let retention_ms = retention_ms(service, self.partition.topic())?;
-        Some(service.partitions.clock().confirmed_ms()?.saturating_sub_unsigned(retention_ms))
-            .filter(|ms| *ms > 0)
     }
 }
 

@@ -50,7 +50,12 @@ pub(super) fn plan(
             || key == "message.timestamp.type"
             || (SEGMENT_SETTINGS.contains(&key.as_str())
                 && (is_set || !is_default || copied.contains_key(key)));
-        if !is_followed && !is_set {
+        // A stated week would delete records that the default retention keeps.
+        let shares_default = key == "retention.ms"
+            && is_default
+            && !copied.contains_key(key)
+            && is_same(key, value, copy.effective.get(key).map(String::as_str));
+        if !is_set && (!is_followed || shares_default) {
             continue;
         }
 
@@ -119,6 +124,17 @@ mod tests {
         let [command, unknown] = &plan.differences[..] else { unreachable!("{plan:?}") };
         assert!(command.ends_with("`millrace config set topic orders min.insync.replicas=2`"), "{command}");
         assert!(unknown.contains("redpanda.remote.read=true"), "{unknown}");
+    }
+
+    #[test]
+    fn the_default_retention_is_stated_only_on_a_target_with_another_one() {
+        let week = "retention.ms=604800000";
+        let stated = |original: Settings, target| {
+            plan("orders", &original, &settings("", target), &Values::new()).unwrap().values
+        };
+        assert_eq!(stated(settings("", week), week), Values::new());
+        assert_eq!(stated(settings("", week), "retention.ms=5"), values(week));
+        assert_eq!(stated(settings(week, ""), week), values(week));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::commands::mirror::requests::{self, Settings, Side};
 use crate::commands::mirror::state::{self, COPIED_VALUES, CREATED_MS, IGNORE_SCHEMAS};
 use crate::commands::search::lookup;
 use crate::commands::session::{Session, has_leaders, partitions_of};
-use crate::commands::topics::settings::Values;
+use crate::commands::topics::settings::{Values, cluster_defaults};
 use crate::commands::units;
 
 const TOPICS_AT_ONCE: usize = 16;
@@ -241,7 +241,12 @@ impl Survey<'_> {
             source_id,
             source.partitions.len() as i32,
         );
-        let mut values = plan(name, &original, copy, &Values::new())?.values;
+        let effective = match existing {
+            Some(_) => copy.effective.clone(),
+            None => cluster_defaults(self.session, name).await?,
+        };
+        let mut values =
+            plan(name, &original, &Settings { effective, own: copy.own.clone() }, &Values::new())?.values;
         state.details.insert(COPIED_VALUES.to_owned(), json!(values));
         state.details.insert(CREATED_MS.to_owned(), json!(units::now_ms()));
         state.details.insert(IGNORE_SCHEMAS.to_owned(), json!(args.ignore_schemas));

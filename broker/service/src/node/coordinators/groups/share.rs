@@ -232,7 +232,7 @@ impl Groups {
         keys
     }
 
-    async fn summaries(
+    pub(super) async fn summaries(
         &self,
         group: &str,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,

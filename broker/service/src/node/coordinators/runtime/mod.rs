@@ -145,6 +145,14 @@ impl<S: CoordinatorShard> Runtime<S> {
         results.filter(|result| !matches!(result, Err(ErrorCode::NOT_COORDINATOR)))
     }
 
+    /// Reads each loaded shard of this broker with the number of its partition. Returns those numbers.
+    pub(super) fn read_loaded(&self, mut read: impl FnMut(i32, &S)) -> Vec<i32> {
+        let loaded = (0..).zip(self.coordinators()).filter_map(|(index, coordinator)| {
+            coordinator.read(|shard| read(index, shard)).ok().map(|()| index)
+        });
+        loaded.collect()
+    }
+
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }

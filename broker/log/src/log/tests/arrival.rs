@@ -1,0 +1,103 @@
+//! The default retention, under which a record is no older than its arrival.
+
+use crate::config::READERS_WAIT_MAX_MS;
+use crate::tests::*;
+use crate::{Log, OffsetMap};
+
+const DAY_MS: i64 = 24 * 3_600_000;
+const WEEK_MS: i64 = 7 * DAY_MS;
+const LAST_MONTH_MS: i64 = NOW_MS - 30 * DAY_MS;
+
+fn fixture(compact: bool) -> Fixture {
+    let fixture = Fixture::with(|config| {
+        config.leader_retention_ms = Some(WEEK_MS);
+        (config.retention.ms, config.retention.is_default) = (WEEK_MS + READERS_WAIT_MAX_MS, true);
+        config.retention.policy.compact = compact;
+    });
+    fixture.disk.set_now(NOW_MS);
+    fixture
+}
+
+fn backfill(log: &Log) {
+    log.append(keyed_batch(LAST_MONTH_MS, &[("key", Some("value"))]), &CLIENT).unwrap();
+    log.set_high_watermark(log.end_offset());
+}
+
+fn expired(log: &Log, now_ms: i64) -> i64 {
+    log.offset_older_than(WEEK_MS, now_ms).unwrap()
+}
+
+#[test]
+fn a_backfill_stays_for_a_week_even_on_a_full_disk_and_after_a_restart() {
+    let mut fixture = fixture(false);
+    backfill(&fixture.open());
+    fixture.disk.set_now(NOW_MS + DAY_MS);
+    fixture.restart();
+    let log = fixture.open();
+    log.set_high_watermark(1);
+
+    assert_eq!([WEEK_MS, WEEK_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 1]);
+    assert_eq!(log.apply_retention_on_full_disk(NOW_MS + WEEK_MS).unwrap(), 0);
+    assert_eq!(log.apply_retention_on_crowded_disk(NOW_MS + WEEK_MS + 1).unwrap(), 1);
+}
+
+#[test]
+fn a_replica_waits_for_its_leader_for_one_more_week() {
+    let fixture = fixture(false);
+    let log = fixture.open();
+    backfill(&log);
+    assert_eq!(log.apply_retention(NOW_MS + 2 * WEEK_MS).unwrap(), 0);
+    assert_eq!(log.apply_retention(NOW_MS + 2 * WEEK_MS + 1).unwrap(), 1);
+}
+
+#[test]
+fn a_trickle_of_records_with_one_old_timestamp_expires_in_few_segments() {
+    let fixture = fixture(false);
+    let log = fixture.open();
+    for hour in 0..30 * 24 {
+        let now_ms = NOW_MS + hour * 3_600_000;
+        fixture.disk.set_now(now_ms);
+        backfill(&log);
+        log.delete_records(expired(&log, now_ms)).unwrap();
+        log.apply_retention(now_ms).unwrap();
+
+        let kept_hours = log.end_offset() - log.start_offset();
+        assert!((hour.min(7 * 24)..9 * 24).contains(&kept_hours), "{kept_hours} at {hour}");
+        assert!(log.segment_count() <= 7, "{} at {hour}", log.segment_count());
+    }
+}
+
+#[test]
+fn compaction_does_not_renew_the_arrival() {
+    let fixture = fixture(true);
+    let log = fixture.open();
+    (0..2).for_each(|_| backfill(&log));
+    log.roll(NOW_MS).unwrap();
+    log.flush_inactive_segments().unwrap();
+
+    let later_ms = NOW_MS + 6 * DAY_MS;
+    fixture.disk.set_now(later_ms);
+    log.compact(&log.cleanable(later_ms).unwrap().unwrap(), &mut OffsetMap::new(1 << 20), later_ms).unwrap();
+    assert_eq!(log.values().len(), 1);
+    assert_eq!([WEEK_MS, WEEK_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 2]);
+}
+
+#[test]
+fn a_copy_has_the_arrival_of_its_leader_or_else_only_its_timestamps() {
+    let fixture = fixture(false);
+    let log = fixture.open();
+    backfill(&log);
+    log.set_arrival(0, Some(NOW_MS - 6 * DAY_MS));
+    assert_eq!([DAY_MS, DAY_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 1]);
+    log.set_arrival(0, None);
+    assert_eq!(log.arrival_ms(0), Some(LAST_MONTH_MS));
+}
+
+#[test]
+fn a_file_from_the_future_counts_from_its_first_check() {
+    let fixture = fixture(false);
+    fixture.disk.set_now(NOW_MS + 1000 * DAY_MS);
+    let log = fixture.open();
+    backfill(&log);
+    assert_eq!([0, WEEK_MS, WEEK_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 0, 1]);
+}

@@ -1,0 +1,275 @@
+//! The default retention: it counts from the arrival of records, and waits for readers within two limits. Days pass by making the
+//! files older, because all records have month-old timestamps.
+
+use std::path::Path;
+
+use millrace_client::{AlterConfigOp, AlterOp, CommittedOffset, ConfigResource, OffsetSpec, ResourceKind};
+use millrace_log::disk::{Disk as _, write_file};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::records::{BatchBuilder, BatchOptions};
+use millrace_runtime::clock::now_ms;
+use millrace_tests::pipeline::list_offset;
+use tokio::time::sleep;
+
+use super::cluster::{Cluster, Crash};
+use super::network::HostId;
+use super::topic::{Nodes, PARTITION, STEP_MAX, Topic, scenario, seconds, within};
+use super::workload::until;
+
+const DAY_MS: i64 = 24 * 3_600_000;
+const CHECKS: &str = "log.retention.check.interval.ms=1000";
+const RECORDS: i64 = 10;
+/// The position of the readers.
+const READ: i64 = 4;
+
+/// A topic with month-old records, led by its first replica.
+async fn backfill(cluster: &mut Cluster, replicas: &[HostId], settings: &[&str]) -> Topic {
+    let topic = Topic::create(cluster, replicas, settings).await;
+    topic.backfill().await;
+    topic
+}
+
+impl Topic {
+    async fn backfill(&self) {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        (0..RECORDS).for_each(|_| batch.append(now_ms() - 30 * DAY_MS, None, Some(b"old"), &[]));
+        assert_eq!(self.send(self.replicas[0], -1, batch.build().unwrap()).await, ErrorCode::NONE);
+    }
+
+    async fn commit(&self, offset: i64) {
+        let offsets = || vec![(self.partition.clone(), CommittedOffset::at(offset))];
+        until(async || self.admin.alter_group_offsets("g", offsets()).await.ok()?.pop()?.1.ok()).await;
+    }
+
+    async fn unset(&self, setting: &str) {
+        let change = AlterConfigOp { name: setting.to_owned(), op: AlterOp::Delete, value: None };
+        let resource = ConfigResource { kind: ResourceKind::Topic, name: "t".to_owned() };
+        let changed = self.admin.incremental_alter_configs(vec![(resource, vec![change])], false).await;
+        changed.unwrap().remove(0).1.unwrap();
+    }
+
+    /// Waits until the log starts at `offset`, and checks that it stays so for some checks.
+    async fn settles_at(&self, offset: i64) {
+        let starts_there =
+            async || match list_offset(&self.admin, &self.partition, OffsetSpec::Earliest).await {
+                start if start == offset => Ok(()),
+                start => Err(format!("the log starts at {start}, not at {offset}")),
+            };
+        within(STEP_MAX, starts_there).await;
+        sleep(seconds(5)).await;
+        starts_there().await.unwrap();
+    }
+}
+
+impl Cluster {
+    fn pass_days(&self, days: i64) {
+        for id in self.brokers().into_iter().filter(|id| self.partition_dir(*id, PARTITION).is_some()) {
+            for path in self.segments(id, PARTITION) {
+                let modified_ms = self.disk(id).stat(&path).unwrap().modified_ms;
+                self.disk(id).set_modified(&path, modified_ms - days * DAY_MS).unwrap();
+            }
+        }
+    }
+
+    /// Makes the disk so small that this much of it is used.
+    fn use_disk(&self, id: HostId, percent: usize) {
+        self.disk(id).clear_faults();
+        write_file(self.disk(id), Path::new("/var/other"), &vec![1; 8 << 20], true).unwrap();
+        self.disk(id).set_capacity(self.disk(id).used_bytes() * 100 / percent);
+    }
+
+    async fn frees_disk(&self, id: HostId) {
+        within(STEP_MAX, async || match self.stored_batches(id, PARTITION).len() {
+            0 => Ok(()),
+            count => Err(format!("broker {id} has {count} batches")),
+        })
+        .await;
+    }
+}
+
+#[test]
+fn copies_neither_lose_nor_renew_the_arrival_of_a_backfill() {
+    scenario(Nodes::Four, &[CHECKS], async |mut cluster| {
+        let topic = backfill(&mut cluster, &[2, 3, 4], &[]).await;
+        cluster.pass_days(6);
+        for id in [2, 3, 4] {
+            cluster.lose_disk(id);
+            topic.wait_for(STEP_MAX, "a smaller ISR", |state| !state.isr.contains(&id)).await;
+            cluster.start_broker(id);
+            topic.in_sync().await;
+        }
+        topic.settles_at(0).await;
+
+        cluster.pass_days(2);
+        topic.settles_at(RECORDS).await;
+        for id in [2, 3, 4] {
+            cluster.frees_disk(id).await;
+        }
+    });
+}
+
+#[test]
+fn records_wait_for_a_group_until_it_has_read_them_or_for_a_week() {
+    scenario(Nodes::Three, &[CHECKS], async |mut cluster| {
+        let topic = backfill(&mut cluster, &[1, 2, 3], &[]).await;
+        topic.commit(READ).await;
+        cluster.pass_days(8);
+        topic.settles_at(READ).await;
+        for id in [2, 3] {
+            topic.move_leader(id).await;
+            topic.settles_at(READ).await;
+        }
+
+        topic.commit(READ + 1).await;
+        cluster.pass_days(5);
+        topic.settles_at(READ + 1).await;
+        cluster.pass_days(2);
+        topic.settles_at(RECORDS).await;
+    });
+}
+
+#[test]
+fn a_stated_week_waits_for_nothing() {
+    for (kind, name, setting) in [
+        (ResourceKind::Topic, "t", "retention.ms=604800000"),
+        (ResourceKind::Broker, "", "log.retention.ms=604800000"),
+    ] {
+        scenario(Nodes::Three, &[CHECKS], async move |mut cluster| {
+            let topic = backfill(&mut cluster, &[1, 2, 3], &[]).await;
+            topic.commit(READ).await;
+            topic.settles_at(0).await;
+            topic.configure(kind, name, setting).await;
+            topic.settles_at(RECORDS).await;
+        });
+    }
+}
+
+#[test]
+fn the_disk_of_any_replica_ends_the_wait_but_not_the_first_week() {
+    for crowded in [2, 4] {
+        scenario(Nodes::Four, &[CHECKS], async move |mut cluster| {
+            let topic = backfill(&mut cluster, &[2, 3, 4], &[]).await;
+            topic.commit(READ).await;
+            cluster.use_disk(1, 80);
+            cluster.use_disk(crowded, 68);
+            cluster.pass_days(8);
+            topic.settles_at(READ).await;
+
+            cluster.use_disk(crowded, 71);
+            topic.settles_at(RECORDS).await;
+            for id in [2, 3, 4] {
+                cluster.frees_disk(id).await;
+            }
+            topic.backfill().await;
+            cluster.use_disk(crowded, 80);
+            topic.settles_at(RECORDS).await;
+        });
+    }
+}
+
+/// The regular check is minutes away.
+#[test]
+fn a_replica_without_a_leader_frees_its_filling_disk_at_once() {
+    for percent in [71, 100] {
+        scenario(Nodes::Four, &[], async move |mut cluster| {
+            let topic = backfill(&mut cluster, &[2, 3, 4], &[]).await;
+            topic.commit(READ).await;
+            cluster.stop_broker(4).await;
+            cluster.stop_broker(3).await;
+            cluster.crash_broker(2, Crash::Kill);
+            cluster.start_broker(4);
+            sleep(seconds(10)).await;
+            cluster.pass_days(8);
+
+            cluster.use_disk(4, percent);
+            cluster.frees_disk(4).await;
+        });
+    }
+}
+
+#[test]
+fn records_wait_for_a_silent_coordinator_within_both_limits() {
+    for is_crowded in [false, true] {
+        scenario(Nodes::Three, &[CHECKS, "offsets.topic.replication.factor=1"], async move |mut cluster| {
+            let mut topic = backfill(&mut cluster, &[1, 2, 3], &[]).await;
+            topic.commit(RECORDS).await;
+            let has_offsets = |id: &HostId| cluster.partition_dir(*id, "__consumer_offsets-0").is_some();
+            let coordinator = cluster.brokers().into_iter().find(has_offsets).unwrap();
+            topic.witness = coordinator % 3 + 1;
+            cluster.stop_broker(coordinator).await;
+            cluster.pass_days(8);
+            topic.settles_at(0).await;
+
+            if is_crowded {
+                cluster.use_disk(topic.witness, 71);
+            } else {
+                cluster.pass_days(7);
+            }
+            topic.settles_at(RECORDS).await;
+        });
+    }
+}
+
+#[test]
+fn records_wait_for_a_group_that_only_lists_their_topic() {
+    scenario(Nodes::Three, &[CHECKS], async |mut cluster| {
+        let topic = backfill(&mut cluster, &[1, 2, 3], &[]).await;
+        topic.configure(ResourceKind::Group, "later", "consumer.earliest.topics=t").await;
+        cluster.pass_days(8);
+        topic.settles_at(0).await;
+        // The first commit creates the coordinators.
+        topic.commit(RECORDS).await;
+        topic.settles_at(0).await;
+        topic.configure(ResourceKind::Group, "later", "consumer.earliest.topics=other").await;
+        topic.settles_at(RECORDS).await;
+    });
+}
+
+#[test]
+fn any_queue_is_a_reader_and_that_of_the_topic_has_no_limit() {
+    for (settings, last_start) in [(&[][..], RECORDS), (&["retention.queue=q"][..], READ)] {
+        scenario(
+            Nodes::Three,
+            &[CHECKS, "share.coordinator.state.topic.num.partitions=1"],
+            async move |mut cluster| {
+                let topic = backfill(&mut cluster, &[1, 2, 3], settings).await;
+                let offsets = || vec![(topic.partition.clone(), READ)];
+                until(async || {
+                    topic.admin.alter_share_group_offsets("q", offsets()).await.ok()?.pop()?.1.ok()
+                })
+                .await;
+                topic.commit(1).await;
+                topic.settles_at(0).await;
+                cluster.pass_days(8);
+                topic.settles_at(1).await;
+                topic.commit(RECORDS).await;
+                topic.settles_at(READ).await;
+
+                cluster.pass_days(7);
+                cluster.use_disk(1, 80);
+                topic.settles_at(last_start).await;
+            },
+        );
+    }
+}
+
+#[test]
+fn remote_records_count_from_their_arrival_and_wait_too() {
+    let store = [CHECKS, "object.storage.url=file:///backups", "object.storage.upload.interval.ms=1000"];
+    for (days, start) in [(6, 0), (8, READ), (15, RECORDS)] {
+        scenario(Nodes::Three, &store, async move |mut cluster| {
+            // The upload notes the arrival, so the days pass before it.
+            let topic =
+                backfill(&mut cluster, &[1, 2, 3], &["retention.ms=-1", "local.retention.ms=1000"]).await;
+            topic.commit(READ).await;
+            cluster.pass_days(days);
+            topic.configure(ResourceKind::Topic, "t", "remote.storage.enable=true").await;
+            for id in [1, 2, 3] {
+                cluster.frees_disk(id).await;
+            }
+
+            topic.unset("retention.ms").await;
+            topic.settles_at(start).await;
+        });
+    }
+}
