@@ -32,7 +32,9 @@ async fn backfill(cluster: &mut Cluster, replicas: &[HostId], settings: &[&str])
 impl Topic {
     async fn backfill(&self) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        (0..RECORDS).for_each(|_| batch.append(now_ms() - 30 * DAY_MS, None, Some(b"old"), &[]));
+        for _ in 0..RECORDS {
+            batch.append(now_ms() - 30 * DAY_MS, None, Some(b"old"), &[]);
+        }
         assert_eq!(self.send(self.replicas[0], -1, batch.build().unwrap()).await, ErrorCode::NONE);
     }
 
