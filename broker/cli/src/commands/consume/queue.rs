@@ -22,9 +22,6 @@ use crate::commands::{queues, units};
 use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
 
-/// A program can run `consume --count N`, and read the output only after the command has ended. So with `--count`, the first job
-/// waits only this long for such a reader.
-const FIRST_READ_MAX: Duration = Duration::from_secs(2);
 /// How long the result of a command waits for the brokers. Its lock outlasts their restart.
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 const READ_IS_NOT_PROCESSED: &str = "a job is finished when it is read from the pipe, even if the reader then fails; use --exec COMMAND to finish it only after its success";
@@ -154,7 +151,7 @@ async fn print_records(
         if follows_reader && let Some(job) = records.first_mut() {
             let may_wait_for_exit =
                 args.count == Some(remaining) && pipe::is_read_by_ancestor().unwrap_or(true);
-            let timeout = if may_wait_for_exit { FIRST_READ_MAX } else { Duration::MAX };
+            let timeout = if may_wait_for_exit { pipe::FIRST_READ_MAX } else { Duration::MAX };
             let drain = tokio::select! {
                 biased;
                 drain = renewing(consumer, job, screen, pipe::drain(timeout)) => drain,
