@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::{ConfigEntry, ConfigSource, Target};
 use millrace_metadata::config::{ConfigError, topic_def};
+use millrace_protocol::ApiKey;
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use serde::{Deserialize, Serialize};
 
@@ -145,13 +146,16 @@ impl SourceSettings {
 }
 
 /// The age at which a topic with these settings deletes a record, even if it has just arrived.
-pub(super) fn age_limit_ms(target: &[ConfigEntry]) -> Option<i64> {
-    let retention = target.iter().find(|entry| entry.name == "retention.ms")?;
-    // Only Millrace has `retention.queue`, and only its default retention counts from the arrival too.
-    let counts_from_arrival = retention.source == ConfigSource::Default
-        && target.iter().any(|entry| entry.name == "retention.queue");
-    let deletes = value(target, "cleanup.policy")?.contains("delete");
-    retention.value.as_ref()?.parse().ok().filter(|ms| *ms >= 0 && deletes && !counts_from_arrival)
+pub(super) async fn age_limit_ms(session: &Session, target: &[ConfigEntry]) -> Result<Option<i64>, Failure> {
+    let deletes = value(target, "cleanup.policy").is_some_and(|policy| policy.contains("delete"));
+    let Some(retention) = target.iter().find(|entry| deletes && entry.name == "retention.ms") else {
+        return Ok(None);
+    };
+
+    // Brokers with this API also count their default retention from the arrival. Kafka and earlier versions do not.
+    let apis = session.client().api_versions(Target::Any).await?;
+    let is_kept = retention.source == ConfigSource::Default && apis.usable(ApiKey::DescribeReaders).is_some();
+    Ok(retention.value.as_deref().and_then(|ms| ms.parse().ok()).filter(|ms| *ms >= 0 && !is_kept))
 }
 
 fn keeps_less(key: &str, source: &str, target: &str) -> bool {

@@ -213,7 +213,7 @@ impl Writer {
             written: 0,
             has_warned_of_order: false,
             target_option: args.target_option.clone(),
-            age_limit_ms: age_limit_ms(&settings).filter(|_| !args.allow_expired),
+            age_limit_ms: age_limit_ms(session, &settings).await?.filter(|_| !args.allow_expired),
             started_ms: units::now_ms(),
             warn: Box::new(screen.background_warnings()),
         })
