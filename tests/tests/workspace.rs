@@ -179,6 +179,7 @@ const SERVICE_MODULES: &[&str] = &[
     "produce",
     "read",
     "reader",
+    "expiry",
     "records",
     "receive",
     "lag",

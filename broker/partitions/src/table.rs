@@ -480,7 +480,13 @@ impl Partitions {
             };
             for partition in self.matching(waits_here) {
                 // The regular retention logs errors.
-                let _ = partition.log().apply_retention_on_crowded_disk(expiry_ms);
+                if partition
+                    .log()
+                    .apply_retention_on_crowded_disk(expiry_ms)
+                    .is_ok_and(|segments| segments > 0)
+                {
+                    partition.log_start_changed();
+                }
             }
         }
     }

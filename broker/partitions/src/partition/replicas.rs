@@ -72,7 +72,7 @@ pub(crate) enum FetchOutcome {
 /// Methods for the leader of the partition.
 impl Partition {
     /// Notifies the followers of the new log start offset.
-    pub(super) fn log_start_changed(&self) {
+    pub(crate) fn log_start_changed(&self) {
         if let Some(replicas) = &mut *self.replicas.lock() {
             replicas.add_change(true);
         }
