@@ -207,7 +207,7 @@ async fn reconcile<C: Controller>(
     };
     // The resource was deleted in the meantime. Remove the state that this reconcile has stored.
     if store.get(&ObjectRef::from_obj(&*object)).is_none() {
-        forget(&*controller, &object);
+        forget(&*controller, &watches::last_seen(&object));
     }
     Ok(action)
 }

@@ -80,7 +80,7 @@ fn single_events<K: ManagedResource>(
                 let known = store.state().into_iter();
                 let known = known.filter(|object| namespace.is_none() || object.namespace() == namespace);
                 let deleted = known.filter(|object| !listed.contains(&ObjectRef::from_obj(&**object)));
-                let deleted = deleted.map(|object| Event::Delete((*object).clone()));
+                let deleted = deleted.map(|object| Event::Delete(last_seen(&object)));
                 std::mem::take(&mut pages).into_iter().map(Event::Apply).chain(deleted).collect()
             }
             event => vec![event],
@@ -93,6 +93,13 @@ fn single_events<K: ManagedResource>(
         });
         stream::iter(events.into_iter().chain(end))
     })
+}
+
+/// A deleted object whose final state is unknown. It has no resource version.
+pub(crate) fn last_seen<K: ManagedResource>(object: &Guarded<K>) -> Guarded<K> {
+    let mut object = object.clone();
+    object.meta_mut().resource_version = None;
+    object
 }
 
 /// Removes the fields that take the most memory.

@@ -119,12 +119,14 @@ def mistype_the_retention(release):
         assert release.settings("orders") == {}
     release.apply(MANIFESTS)
 
-    # The retention in the brokers' files would need a restart.
     pods = lambda: {pod["metadata"]["uid"] for pod in release.all("pods")}
     before = pods()
     release.kubectl("""patch brokercluster main --type merge -p '{"spec": {"config": {"log.retention.hours": 0}}}'""")
     assert "1000 records of orders" in release.wait_condition(CLUSTER, "Ready", "False", "WouldDeleteRecords")["message"]
     assert release.millrace("config get topic orders retention.ms") == "604800000\n"
+    # This change would also restart the brokers.
+    release.kubectl("""patch brokercluster main --type merge -p '{"spec": {"config": {"num.partitions": 2}}}'""")
+    release.wait_for(CLUSTER, "has seen the change", lambda found: found["status"]["observedGeneration"] == found["metadata"]["generation"])
     release.kubectl("""patch brokercluster main --type merge -p '{"spec": {"config": null}}'""")
     release.settle(CLUSTER, "topic orders")
     assert pods() == before

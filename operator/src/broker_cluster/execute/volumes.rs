@@ -100,8 +100,10 @@ impl ClaimDeleter<'_> {
     }
 }
 
-/// `None` if a deleted cluster keeps all claims. On the way back to Kafka, a broker may have got a new topic just before it stopped.
+/// `None` if a deleted cluster keeps all claims: one that never ran on them, one whose deletion the watch has missed, and one that
+/// migrates. On the way back to Kafka, a broker may have got a new topic just before it stopped.
 fn to_erase(key: &ObjectKey, deleted: &BrokerCluster) -> Option<ValidatedCluster> {
+    deleted.resource_version().and(deleted.status.as_ref()?.cluster_id.as_ref())?;
     let resource = ClusterResource { key, object: deleted, status: deleted.status.as_ref()? };
     let cluster =
         validate_existing(key.clone(), resource.owner(), &deleted.spec, "", &resource.status.listeners)
@@ -118,4 +120,29 @@ pub(super) async fn patch(
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
     api.patch(name, &params, &Patch::Merge(patch)).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claims_go_only_with_a_cluster_that_has_used_them_and_was_seen_to_ask_for_it() {
+        let is_erased = |retains: Option<bool>, cluster_id: Option<&str>, version: Option<&str>| {
+            let cluster = json!({
+                "apiVersion": millrace_crds::API_VERSION,
+                "kind": BrokerCluster::KIND,
+                "metadata": { "name": "main", "uid": "u", "resourceVersion": version },
+                "spec": { "storage": { "size": "1Gi", "retainOnDelete": retains } },
+                "status": { "clusterId": cluster_id },
+            });
+            to_erase(&ObjectKey::new("shop", "main"), &serde_json::from_value(cluster).unwrap()).is_some()
+        };
+        assert!(is_erased(Some(false), Some("id"), Some("7")));
+        assert!(!is_erased(None, Some("id"), Some("7")));
+        assert!(!is_erased(Some(false), None, Some("7")));
+        assert!(!is_erased(Some(false), Some("id"), None));
+    }
 }

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::broker_cluster::build;
 use crate::broker_cluster::children::{BrokerPod, Children};
-use crate::broker_cluster::validate::validate;
+use crate::broker_cluster::validate::{RETENTION_MS, validate};
 use crate::conditions::{BROKER_ERROR, CONFIG_APPLIED, EVICTABLE, is_false, is_unknown};
 use crate::kafka::connect::error_text;
 use crate::kafka::monitor::Health;
@@ -45,6 +45,7 @@ const STAGES: &[Stage] = &[
     restart::begin_upgrade,
     restart::record_upgrade,
     check_static_configs,
+    |pass, seen| unless_migrating(check_retention_in_files, pass, seen),
     support::check_object_storage,
     support::check_http,
     phase::mark_volumes,
@@ -163,6 +164,21 @@ fn check_static_configs(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     }
     pass.health = seen.health.clone();
     Ok(Vec::new())
+}
+
+/// Without a dynamic retention, that in the brokers' files applies, so they must not change while it would delete records.
+fn check_retention_in_files(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let revision =
+        build::stateful_set::revision(&pass.cluster, seen.resource.generation().unwrap_or_default());
+    if pass.children.has_template(&revision) || !seen.is_reachable() || !pass.children.is_any_ready() {
+        return Ok(Vec::new());
+    }
+    let Ok(current) = seen.configs(false)? else { return Ok(Vec::new()) };
+    let changes = configs::retention_changes(&pass.cluster.dynamic_configs, current);
+    if changes.is_empty() || current.contains_key(RETENTION_MS) {
+        return Ok(Vec::new());
+    }
+    Ok(Vec::from_iter(seen.deletion(changes)?.clone().map(Action::fail)))
 }
 
 fn apply_prerequisites(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
