@@ -58,7 +58,10 @@ impl Log {
         for segment in segments {
             let timestamp_ms = || segment.max_timestamp().ok().map(|max| max.timestamp_ms);
             if let Some(arrival_ms @ 0..) = arrival_ms.or_else(timestamp_ms) {
-                segment.set_modified_ms(arrival_ms);
+                // The append has just set the time, and a timestamp can be in the future.
+                segment.set_modified_ms(
+                    segment.modified_ms().map_or(arrival_ms, |now_ms| arrival_ms.min(now_ms)),
+                );
             }
         }
     }

@@ -46,8 +46,12 @@ pub async fn expire_records(service: Arc<Service>) {
         let image = service.metadata.load();
         add_readers(&service, &image, &mut expiries).await;
 
-        let deletions: Vec<_> =
-            expiries.iter().map(|expiry| timeout(AVAILABLE_MAX, expiry.delete(&service, &image))).collect();
+        // The time of each deletion begins when it is its turn.
+        let (service, image) = (&service, &image);
+        let deletions: Vec<_> = expiries
+            .iter()
+            .map(|expiry| async move { timeout(AVAILABLE_MAX, expiry.delete(service, image)).await })
+            .collect();
         let mut results = stream::iter(deletions).buffer_unordered(CONCURRENT_PARTITIONS_MAX);
         while let Some(result) = results.next().await {
             if let Ok(Err(failure)) = result {

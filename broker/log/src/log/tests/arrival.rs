@@ -91,6 +91,8 @@ fn a_copy_has_the_arrival_of_its_leader_or_else_only_its_timestamps() {
     assert_eq!([DAY_MS, DAY_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 1]);
     log.set_arrival(0, None);
     assert_eq!(log.arrival_ms(0), Some(LAST_MONTH_MS));
+    log.set_arrival(0, Some(NOW_MS + 365 * DAY_MS));
+    assert!(log.arrival_ms(0) <= Some(NOW_MS));
 }
 
 #[test]
