@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{ConfigEntry, ConfigSource, Target};
+use millrace_client::{ConfigEntry, ConfigSource};
 use millrace_metadata::config::{ConfigError, topic_def};
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -152,9 +152,11 @@ pub(super) async fn age_limit_ms(session: &Session, target: &[ConfigEntry]) -> R
         return Ok(None);
     };
 
-    // Brokers with this API also count their default retention from the arrival. Kafka and earlier versions do not.
-    let apis = session.client().api_versions(Target::Any).await?;
-    let is_kept = retention.source == ConfigSource::Default && apis.usable(ApiKey::DescribeReaders).is_some();
+    // If all brokers have this API, the default retention also counts from the arrival. Kafka and earlier versions lack it.
+    let brokers = session.admin().api_versions_of_all().await?;
+    let mut reachable = brokers.iter().filter_map(|(_, apis)| apis.as_ref().ok());
+    let is_kept = retention.source == ConfigSource::Default
+        && reachable.all(|apis| apis.usable(ApiKey::DescribeReaders).is_some());
     Ok(retention.value.as_deref().and_then(|ms| ms.parse().ok()).filter(|ms| *ms >= 0 && !is_kept))
 }
 
