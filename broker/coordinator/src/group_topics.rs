@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_metadata::config::earliest_topics;
+use millrace_metadata::controller::validate_topic_name;
 use millrace_metadata::image::{ClusterImage, ResourceType, TopicImage};
 use millrace_protocol::groups::Verdict;
 use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue};
@@ -25,6 +26,8 @@ const UPDATED_GROUPS_MAX: usize = 1000;
 const DORMANT_MS: i64 = 3_600_000;
 /// A shard keeps no further dormant records once they need this much memory. Each pod may have a group of its own.
 const DORMANT_BYTES_MAX: usize = 512 << 10;
+/// Maximum number of records in a shard whose topics do not exist. A client can subscribe to any names.
+const AWAITED_MAX: usize = 1000;
 
 /// A record about one topic of a group. Apache Kafka and earlier versions skip it.
 #[derive(Debug, Clone, PartialEq)]
@@ -194,6 +197,10 @@ fn is_crashing(stored: &GroupTopicValue) -> bool {
 /// A new value with what outlasts members that have committed nothing.
 fn lasting_value(topic: &TopicImage, stored: &GroupTopicValue) -> GroupTopicValue {
     let mut value = initial_value(topic);
+    if stored.initial_partitions == 0 {
+        // The group is older than the topic, and may have crashed on its first records.
+        value.initial_partitions = 0;
+    }
     value.marks = lasting_marks(&stored.marks);
     if is_crashing(stored) {
         value.verdict = stored.verdict.clone();
@@ -284,18 +291,23 @@ impl Shard {
 
     /// The records that follow from earlier changes of groups. Pass them to [`Shard::replay_topic`].
     pub fn update_topics(&mut self, now: Now) -> Vec<GroupTopicRecord> {
-        let mut records = Vec::new();
+        let (mut records, mut awaited) = (Vec::new(), self.stored_topics.awaited);
         for _ in 0..UPDATED_GROUPS_MAX {
             let Some((id, changes)) = self.stored_topics.outdated.pop_first() else { break };
             let subscriptions = self.subscriptions(&id);
             for name in self.topic_names(&self.metadata.image, &id) {
+                let stored = self.stored_topics.named(&id, name);
                 let mut value = self.next_value(&id, name, &changes, now);
+                if value.as_ref().is_some_and(is_awaited) && !stored.is_some_and(is_awaited) {
+                    value = value.filter(|_| awaited < AWAITED_MAX);
+                    awaited += 1;
+                }
                 if let Some(value) = &mut value {
                     subscriptions.iter().for_each(|subscriptions| subscriptions.update(name, value));
                     // `max.message.bytes` may have been lowered, and a rejected record would unload the shard.
                     value.marks.truncate(self.entries_max(&id).saturating_sub(value.settled.len()));
                 }
-                if value.as_ref() != self.stored_topics.named(&id, name) {
+                if value.as_ref() != stored {
                     records.push(GroupTopicRecord::new(&id, name, value));
                 }
             }
@@ -320,7 +332,7 @@ impl Shard {
         let group = self.groups().get(id);
         let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
         let Some(topic) = image.topics.by_name(name) else {
-            return is_subscribed.then(GroupTopicValue::default);
+            return (is_subscribed && validate_topic_name(name).is_ok()).then(GroupTopicValue::default);
         };
 
         let has_deletions = changes.deletions.contains(name);

@@ -1,6 +1,6 @@
 //! OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete, and the expiry of offsets (Kafka's `OffsetMetadataManager`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
@@ -313,14 +313,21 @@ impl Shard {
         })
     }
 
-    /// Deletes the [overdue commits](Shard::overdue_commits) that are below their log start offsets. A commit stays if `starts`
-    /// lacks its partition.
+    /// Deletes the commits of each topic in which all are [overdue](Shard::overdue_commits) and below their offsets in `starts`.
+    /// They expire together, because the first deletion ends the protection of the topic's added and empty partitions.
     #[must_use]
     pub fn expire_overdue(&self, id: &str, starts: &HashMap<(Uuid, i32), i64>, now: Now) -> Outcome {
         let mut outcome = Outcome::default();
-        for (topic, partition, offset) in self.overdue_commits(id, now) {
-            if starts.get(&partition).is_some_and(|start| offset < *start) {
-                outcome.records.push(GroupRecord::offset_tombstone(id, topic, partition.1));
+        let overtaken: HashSet<_> = self
+            .overdue_commits(id, now)
+            .filter(|(_, partition, offset)| starts.get(partition).is_some_and(|start| offset < start))
+            .map(|(topic, (_, index), _)| (topic, index))
+            .collect();
+        for (topic, partitions) in self.committed.offsets(id).into_iter().flatten() {
+            if partitions.keys().all(|index| overtaken.contains(&(&**topic, *index))) {
+                let tombstones =
+                    partitions.keys().map(|index| GroupRecord::offset_tombstone(id, topic, *index));
+                outcome.records.extend(tombstones);
             }
         }
         outcome

@@ -242,3 +242,35 @@ fn a_group_that_has_left_awaits_no_topic() {
     join(&mut shard);
     assert_eq!(positions(&shard).describe().start_unknown, [0, 1]);
 }
+
+#[test]
+fn an_awaited_topic_stays_new_for_an_hour_after_a_crash_without_a_commit() {
+    for (minutes, from_start) in [(1, vec![0, 1]), (71, Vec::new())] {
+        let mut shard = TestShard::new();
+        join(&mut shard);
+        shard.set_partitions('t', 2);
+        update(&mut shard);
+        leave(&mut shard);
+        shard.advance(minutes * 60_000);
+        update(&mut shard);
+
+        join(&mut shard);
+        assert_eq!(positions(&shard).describe().from_start, from_start);
+    }
+}
+
+#[test]
+fn a_shard_awaits_only_valid_names_and_at_most_a_thousand() {
+    let mut shard = TestShard::new();
+    let mut records_after_joining = |member, names: Vec<String>| {
+        shard.consumer_heartbeat(Request { subscribed_topic_names: Some(names), ..joining(member, "") });
+        let records = shard.inner.update_topics(shard.now());
+        for record in &records {
+            shard.inner.replay_topic(record);
+        }
+        records.len()
+    };
+    assert_eq!(records_after_joining("a", vec!["no name".to_owned(), "x".repeat(250)]), 0);
+    assert_eq!(records_after_joining("b", (0..1001).map(|index| format!("t{index}")).collect()), 1000);
+    assert_eq!(records_after_joining("c", vec!["another".to_owned()]), 0);
+}

@@ -259,10 +259,15 @@ fn a_commit_stays_until_its_record_is_deleted() {
     shard.inner.set_clock_uncertainty_ms(i64::MAX);
     assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 8, 8]), [0, 1, 2], "the time is not known");
     shard.inner.set_clock_uncertainty_ms(0);
-    assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 7]), [1, 2], "the last leader does not answer");
+    assert_eq!(
+        offsets_after(&mut shard, RETENTION_MS, &[8, 8]),
+        [0, 1, 2],
+        "the last leader does not answer"
+    );
+    assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 8, 7]), [0, 1, 2], "one record remains");
 
     shard.restart();
-    assert_eq!(offsets_after(&mut shard, UNREAD_RETENTION_MS - 3_600_000, &[0; 3]), [1, 2]);
+    assert_eq!(offsets_after(&mut shard, UNREAD_RETENTION_MS - 3_600_000, &[0; 3]), [0, 1, 2]);
     assert_eq!(offsets_after(&mut shard, UNREAD_RETENTION_MS, &[0; 3]), [0; 0]);
     assert_eq!(shard.inner.summaries().count(), 0);
 }
@@ -278,4 +283,26 @@ fn a_stated_retention_lets_a_commit_expire_before_its_record() {
         assert_eq!(offsets_after(&mut shard, RETENTION_MS / 2, &[0]), [0]);
         assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[0]), [0; 0]);
     }
+}
+
+#[test]
+fn an_added_partition_stays_protected_until_all_commits_of_its_topic_are_overtaken() {
+    let mut shard = shard();
+    let update = |shard: &mut TestShard| {
+        for record in shard.inner.update_topics(shard.now()) {
+            shard.inner.replay_topic(&record);
+        }
+    };
+    let epoch = shard.consumer_heartbeat(joining("a", "t")).member_epoch;
+    for index in 0..2 {
+        assert_eq!(shard.commit_request(commit_of("a", epoch, 't', index)), [ErrorCode::NONE]);
+    }
+    shard.consumer_heartbeat(beat("a", -1));
+    update(&mut shard);
+    shard.set_partitions('t', 5);
+
+    offsets_after(&mut shard, RETENTION_MS, &[8, 7]);
+    update(&mut shard);
+    assert!(shard.inner.positions_in(&shard.image, "g", "t").unwrap().reads_from_start(4));
+    assert_eq!(offsets_after(&mut shard, RETENTION_MS, &[8, 8]), [0; 0]);
 }

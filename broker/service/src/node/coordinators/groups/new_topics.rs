@@ -61,6 +61,7 @@ impl Groups {
     }
 
     /// The topics that have records, and in which each partition is unused or begins with a record from `since_ms` or later.
+    /// Partitions whose leaders do not answer are ignored, because the client asks only once.
     async fn begun_since(
         &self,
         image: &ClusterImage,
@@ -69,11 +70,10 @@ impl Groups {
     ) -> BTreeSet<Uuid> {
         let (leaders, isolation) = (self.leaders(), FetchIsolation::HighWatermark);
         let ends = leaders.offsets(image, &ids, LATEST, isolation, TIMEOUT).await;
-        retain_topics(&mut ids, |id| ends.get(id).is_some_and(Result::is_ok));
-        ids.retain(|id| ends.get(id) != Some(&Ok(0)));
+        ids.retain(|id| matches!(ends.get(id), Some(Ok(1..))));
 
         let recent = leaders.offsets(image, &ids, since_ms, isolation, TIMEOUT).await;
-        retain_topics(&mut ids, |id| recent.get(id) == Some(&Ok(0)));
+        retain_recent(&mut ids, |id| recent.get(id)?.ok());
 
         let future = leaders.offsets(image, &ids, now_ms() + CLOCK_SKEW_MAX_MS, isolation, TIMEOUT).await;
         retain_topics(&mut ids, |id| future.get(id) != Some(&Ok(0)));
@@ -81,8 +81,33 @@ impl Groups {
     }
 }
 
+/// Keeps the answered partitions of the topics in which the first recent record has offset 0 in all of them.
+fn retain_recent(ids: &mut Vec<PartitionId>, first_recent: impl Fn(&PartitionId) -> Option<i64>) {
+    ids.retain(|id| first_recent(id).is_some());
+    retain_topics(ids, |id| first_recent(id) == Some(0));
+}
+
 /// Keeps the topics in which all partitions meet the condition.
 fn retain_topics(ids: &mut Vec<PartitionId>, condition: impl Fn(&PartitionId) -> bool) {
     let others = BTreeSet::from_iter(ids.iter().filter(|id| !condition(id)).map(|(topic_id, _)| *topic_id));
     ids.retain(|(topic_id, _)| !others.contains(topic_id));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_partitions_that_answer_decide_whether_a_topic_is_new() {
+        for (answers, is_new) in [
+            ([Some(0), Some(0), None], true),
+            ([Some(0), Some(5), None], false),
+            ([Some(0), Some(-1), None], false),
+            ([None; 3], false),
+        ] {
+            let mut ids = Vec::from_iter((0..3).map(|index| (Uuid::ZERO, index)));
+            retain_recent(&mut ids, |(_, index)| answers[usize::try_from(*index).unwrap()]);
+            assert_eq!(!ids.is_empty(), is_new, "{answers:?}");
+        }
+    }
 }
