@@ -81,7 +81,8 @@ pub(super) fn settle_default_minimum(
     vec![settled, raised.into()]
 }
 
-/// The internal topics whose replication factor is not set. `_schemas` is one of them if Millrace writes it.
+/// The internal topics whose replication factor is not set. `_schemas` is one of them if Millrace writes it. Brokers read these
+/// settings, so a controller that is not a broker cannot tell, and has no such topics.
 pub fn growing_topics<'a>(
     image: &'a ClusterImage,
     settings: &ControllerSettings<'_>,
@@ -95,8 +96,9 @@ pub fn growing_topics<'a>(
         (SCHEDULED_JOBS_TOPIC, SHARE_STATE_FACTOR),
     ];
     let topics = topics.into_iter().chain(writes_schemas.then_some(("_schemas", OFFSETS_FACTOR)));
+    let is_broker = image.broker(settings.node_id).is_some();
     topics
-        .filter(|(_, key)| !settings.is_set(key))
+        .filter(move |(_, key)| is_broker && !settings.is_set(key))
         .filter_map(|(name, _)| image.topics.by_name(name).map(|topic| &**topic))
 }
 

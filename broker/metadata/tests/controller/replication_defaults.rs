@@ -138,3 +138,11 @@ fn internal_topics_grow_with_the_third_broker_unless_their_factor_is_set() {
     cluster.create(OFFSETS, None);
     assert_eq!(cluster.grow().len(), 1);
 }
+
+#[test]
+fn a_dedicated_controller_keeps_the_factor_that_only_the_brokers_state() {
+    let mut cluster = Cluster::new(3, &[("offsets.topic.replication.factor", "2")]);
+    cluster.create(OFFSETS, None);
+    let controller = ControllerSettings { node_id: 100, static_configs: &ConfigMap::new() };
+    assert_eq!(grow_internal_topics(&cluster.image, &controller), []);
+}
