@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_client::{ConfigEntry, ConfigSource};
+use millrace_client::{ConfigEntry, ConfigSource, Target};
 use millrace_metadata::config::{ConfigError, topic_def};
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
