@@ -15,8 +15,8 @@ from test_readme import readme_commands
 
 DEADLINE_S = 180
 README = (REPOSITORY / "README.md").read_text()
-MANIFESTS = re.search(r"```yaml\n(.*?)```", README, re.S)[1]
-INSTALL = re.search(r"^helm upgrade --install .*\n.*", README, re.M)[0]
+MANIFESTS = re.search(r"```yaml\n(.*?)```", README, re.DOTALL)[1]
+INSTALL = re.search(r"^helm upgrade --install .*\n.*", README, re.MULTILINE)[0]
 CLUSTER = "brokercluster main"
 
 

@@ -4,7 +4,14 @@ import pytest
 
 from harness.paths import MILLRACE
 from harness.waiting import until
-from support.kafka import KafkaNamespace, broker_cluster, kafka_namespace, schema, topic, user
+from support.kafka import (
+    KafkaNamespace,
+    broker_cluster,
+    kafka_namespace,
+    schema,
+    topic,
+    user,
+)
 from test_users import secret
 
 SPEC = {

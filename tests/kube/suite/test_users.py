@@ -14,7 +14,14 @@ from harness import java
 from harness.dashboards import filled, has_value, panels
 from harness.paths import MILLRACE, require
 from harness.waiting import until
-from support.kafka import KafkaNamespace, broker_cluster, kafka_namespace, resource, topic, user
+from support.kafka import (
+    KafkaNamespace,
+    broker_cluster,
+    kafka_namespace,
+    resource,
+    topic,
+    user,
+)
 from support.operator import metrics
 from support.prometheus import Prometheus
 from support.shell import Done
