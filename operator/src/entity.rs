@@ -356,6 +356,21 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         })
     }
 
+    /// A resource in the namespace of a secured cluster may name any topic. This check is for a name that the operator chooses
+    /// for it, because another namespace can read the topics that it owns.
+    pub fn check_no_tenant_has(&self, name: &str) -> Result<(), Problem> {
+        let topic = KafkaEntity { name: name.to_owned(), ..self.object.entity() };
+        let (index, home) = (&self.context.index, topic.cluster.namespace.as_str());
+        let security = index.cluster(&topic.cluster).and_then(|cluster| cluster.security);
+        let Some(security) = security.filter(|_| self.key.namespace == home) else { return Ok(()) };
+
+        let owner = index.owner(&index.topics, &topic);
+        let owner = owner.as_ref().map(|owner| owner.namespace.as_str());
+        tenant_of(name, home, owner, &prefixes(&security)).map_or(Ok(()), |tenant| {
+            Err(Problem::new(NOT_ALLOWED, format!("it belongs to namespace {tenant}; free that name")))
+        })
+    }
+
     fn check_name(&self, kind: ResourceKind, name: &str, is_creator: bool) -> Result<(), Problem> {
         let (cluster, namespace) = (self.object.entity().cluster, self.key.namespace.as_str());
         let security = self.context.index.cluster(&cluster).and_then(|cluster| cluster.security);
@@ -424,6 +439,19 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         self.update_conditions(vec![is_false(READY, "DeletionBlocked", &message)]).await?;
         Err(ReconcileError::Waiting(message))
     }
+}
+
+/// The namespace other than `home` that owns the Topic of this name, or has its longest prefix.
+fn tenant_of<'a>(
+    topic: &str,
+    home: &str,
+    owner: Option<&'a str>,
+    prefixes: &[(&'a str, &str)],
+) -> Option<&'a str> {
+    let matching = || prefixes.iter().filter(|(_, prefix)| topic.starts_with(prefix));
+    let longest = matching().map(|(_, prefix)| prefix.len()).max();
+    let assigned = matching().filter(|(_, prefix)| Some(prefix.len()) == longest);
+    owner.into_iter().chain(assigned.map(|(namespace, _)| *namespace)).find(|namespace| *namespace != home)
 }
 
 /// Topics, groups and users do not change while their cluster is being migrated or restored, or while it may be.
@@ -504,5 +532,17 @@ mod tests {
         assert_eq!(check(true, Some(restoring)).unwrap_err().problem().unwrap().reason, CLUSTER_RESTORING);
         assert!(matches!(check(true, None), Err(ReconcileError::Postponed(_))));
         assert!(check(true, Some(BackupObservation::default())).is_ok() && check(false, None).is_ok());
+    }
+
+    #[test]
+    fn a_topic_belongs_to_the_tenant_that_claims_it_or_has_its_prefix() {
+        let prefixes = [("shop", "dlq.shop"), ("kafka", "dlq.shop-audit")];
+        let tenant = |topic, owner| tenant_of(topic, "kafka", owner, &prefixes);
+        assert_eq!(tenant("dlq.payments", Some("bank")), Some("bank"));
+        assert_eq!(tenant("dlq.shopping", None), Some("shop"));
+        assert_eq!(tenant("dlq.shopping", Some("kafka")), Some("shop"));
+        assert_eq!(tenant("dlq.payments", None), None);
+        assert_eq!(tenant("dlq.payments", Some("kafka")), None);
+        assert_eq!(tenant("dlq.shop-audit", None), None);
     }
 }

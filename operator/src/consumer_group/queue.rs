@@ -23,7 +23,7 @@ use crate::problem::Problem;
 
 /// What is known about a queue besides its spec.
 pub struct QueueContext<'a> {
-    /// The creation time of the resource. Later records are its jobs.
+    /// The creation time of the resource. Later records are its jobs. Without it, all records count as older.
     pub created_ms: Option<i64>,
     /// Topics that were applied together with the resource may not be known yet.
     pub is_young: bool,
@@ -55,7 +55,7 @@ impl QueueOutcome {
         let topics = Vec::from_iter(BTreeSet::from_iter(topics));
 
         let message = format!(
-            "{} has records that are older than the queue, so the queue is not started; set the config {SHARE_OFFSET_RESET} \
+            "{} has records that are older than the queue, so the queue is not started; set {SHARE_OFFSET_RESET} in spec.config \
              to earliest to run them or to latest to skip them, or choose the start with offsetReset",
             topics.join(", ")
         );
@@ -76,7 +76,9 @@ pub async fn set_up(
     }
     let mut unset = unset(admin, group, observation).await?;
 
-    if unset.contains_key(SHARE_OFFSET_RESET) {
+    // The operator and the workers store `earliest` by themselves, so that value is a choice only in the spec.
+    let stored = observation.configs.get(SHARE_OFFSET_RESET).and_then(|config| config.value.as_deref());
+    if !group.configs.contains_key(SHARE_OFFSET_RESET) && stored.is_none_or(|start| start == "earliest") {
         if !context.awaits_promotion {
             outcome.older =
                 initialize::with_older_records(monitor, group, observation, context.created_ms).await?;

@@ -337,11 +337,16 @@ impl EntityReconciler<'_, ConsumerGroup> {
         is_young: bool,
         observation: &mut Arc<GroupObservation>,
     ) -> Result<QueueOutcome, ReconcileError> {
+        // A change may have added a topic whose records are younger than the resource, but were not meant for it.
+        let is_changed = observation.exists() && self.object.metadata.generation > Some(1);
         let context = QueueContext {
-            created_ms: self.created_ms(),
+            created_ms: self.created_ms().filter(|_| !is_changed),
             is_young,
             awaits_promotion: has(&self.status.conditions, MOVED, ConditionStatus::False),
             is_described: &|name| {
+                if group.dead_letter_topic.is_none() {
+                    self.check_no_tenant_has(name)?;
+                }
                 self.check_topics_in_scope([name].into_iter()).map(|()| self.is_described(name))
             },
             dry_run: false,

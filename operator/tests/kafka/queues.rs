@@ -230,6 +230,21 @@ fn a_queue_on_older_records_waits_for_the_choice_of_its_start(cluster: &Fixture)
     until_lag(cluster, &late, 1);
 }
 
+fn the_start_that_the_operator_has_stored_is_no_choice(cluster: &Fixture) {
+    let context = QueueContext { created_ms: Some(now_ms() + 1), ..new_resource() };
+    assert!(changed(&set_up(cluster, &queue("mistyped", "histroy"), &context)).contains(&START));
+    let mut corrected = queue("mistyped", "history");
+    until("the start is stored", || observe(cluster, &corrected).configs.contains_key(START).then_some(()));
+
+    let outcome = set_up(cluster, &corrected, &context);
+    let seen = observe(cluster, &corrected);
+    assert!(!seen.exists() && outcome.unknown_start(&seen).is_some(), "{outcome:?}");
+
+    corrected.configs.insert(START.to_owned(), Some("earliest".to_owned()));
+    set_up(cluster, &corrected, &context);
+    until_lag(cluster, &corrected, 3);
+}
+
 fn a_dead_letter_topic_is_created_only_if_it_is_free(cluster: &Fixture) {
     cluster.create("tasks", 1);
     let with = |name: &str, is_described: &(dyn Fn(&String) -> Result<bool, Problem> + Sync)| {
@@ -252,6 +267,7 @@ fn setup() {
     let broker = Millrace::start(&[]);
     let cluster = Fixture::new(&broker.address.to_string());
     a_queue_on_older_records_waits_for_the_choice_of_its_start(&cluster);
+    the_start_that_the_operator_has_stored_is_no_choice(&cluster);
     a_dead_letter_topic_is_created_only_if_it_is_free(&cluster);
 }
 
