@@ -61,6 +61,19 @@ def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Bro
     new.run("config unset topic orders mirror.state")
 
 
+def test_a_command_does_not_repeat_the_jobs_of_a_promoted_mirror(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
+    source.run("produce moved-jobs", "finished\n")
+    wait_for_copy(source, target, "moved-jobs", start_mirror(source, target, "old moved-jobs"))
+    target.run("mirror promote moved-jobs --force --yes")
+
+    work = "consume moved-jobs --queue movers --until-end --exec cat"
+    for _ in range(2):
+        assert "groups reset movers --queue --topic moved-jobs --to latest" in target.error(work)
+    target.run("groups reset movers --queue --topic moved-jobs --to latest --yes")
+    target.run("produce moved-jobs", "new\n")
+    assert target.out(work) == "new"
+
+
 def test_manifests_leave_a_mirror_and_its_queue_alone(source: Commands, target: Commands, start_mirror: StartMirror) -> None:
     def apply(kind: str, **spec: object) -> tuple[int, str]:
         resource = {"apiVersion": "millrace.dev/v1alpha1", "kind": kind, "metadata": {"name": "applied"}, "spec": {"clusterRef": {"name": "main"}, **spec}}

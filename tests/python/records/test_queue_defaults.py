@@ -133,6 +133,35 @@ def test_a_consumer_group_and_a_foreign_topic_are_left_alone(shop: Shop) -> None
     assert "dlq.readers" not in shop.out("topics list")
 
 
+@pytest.mark.parametrize("interface", ["put", "receive", "consume"])
+def test_an_existing_queue_gets_the_other_settings_without_its_dead_letters(shop: Shop, interface: str) -> None:
+    name = f"partly-{interface}"
+    shop.run(f"topics create {name} dlq.{name}")
+    shop.run(f"groups reset {name} --queue --topic {name} --to earliest --yes")
+    INTERFACES[interface](shop, name)
+    assert settings(shop, "group", name) == {key: value for key, value in safe_settings(name).items() if not key.endswith("topic.name")}
+
+
+@pytest.mark.parametrize(("start", "expected"), [("latest", "after\n"), ("by_duration:PT1H", "before\nafter\n")])
+def test_the_command_starts_a_queue_where_its_setting_says(shop: Shop, start: str, expected: str) -> None:
+    name = f"chosen-{start[:2]}"
+    shop.run(f"produce {name}", "before\n")
+    shop.run(f"config set group {name} share.auto.offset.reset={start}")
+    shop.run(f"queues create {name} --yes")
+    assert name in [group["group"] for group in json.loads(shop.out("groups list -o json"))]
+    shop.run(f"produce {name}", "after\n")
+    assert shop.out(f"consume {name} --queue {name} --until-end") == expected
+
+
+def test_a_worker_says_that_it_waits_for_an_open_transaction(shop: Shop) -> None:
+    shop.run("produce undecided", "first\n")
+    shop.client("transactions", "undecided", "open")
+    worker = shop.start("consume undecided --queue undecided --until-end")
+    until("the worker names the transaction", lambda: "from offset 1 on must wait, because a transaction is open" in worker.log_tail())
+    shop.client("single-transactions", "undecided")
+    assert worker.wait(60) == 0, worker.log_tail()
+
+
 def test_an_empty_name_turns_dead_letters_off(shop: Shop) -> None:
     shop.run("topics create careless")
     shop.run("config set group careless errors.deadletterqueue.topic.name=")

@@ -17,6 +17,7 @@ use crate::commands::failure::Failure;
 use crate::commands::groups::share::share_offsets;
 use crate::commands::position::selected_partitions;
 use crate::commands::screen::Screen;
+use crate::commands::search::{Ranges, warn_of_open_transactions};
 use crate::commands::session::Session;
 use crate::commands::{queues, units};
 use crate::io::{STOP_TIMEOUT, Signals};
@@ -105,9 +106,11 @@ async fn print_records(
         screen.warn(READ_IS_NOT_PROCESSED);
     }
     let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
+    let mut examined = Ranges::new();
     while remaining > 0 && !(screen.io().is_pipe && pipe::is_closed()) {
         let limit = if follows_reader || args.exec.is_some() { 1 } else { remaining };
         let mut records = poll(consumer, POLL_TIMEOUT, limit, &mut signals).await?;
+        let is_idle = records.is_empty();
         if let Some(decoder) = &mut decoder {
             decoder.load(records.iter().map(|it| &it.record)).await;
         }
@@ -178,9 +181,15 @@ async fn print_records(
             result = Err(Failure::new("some records were not acknowledged"));
         }
         if let Some(ends) = &ends
-            && has_reached_end(session, group, ends).await?
+            && let Some(waiting) = waiting_at(session, group, ends).await?
         {
-            break;
+            if waiting.is_empty() {
+                break;
+            }
+            if is_idle && waiting != examined {
+                let _warned = warn_of_open_transactions(session, &waiting, "must wait", screen).await;
+                examined = waiting;
+            }
         }
     }
     result
@@ -235,19 +244,25 @@ async fn renewing<T>(
     work.await
 }
 
-/// Whether the group has finished all records before `ends`.
-async fn has_reached_end(
+/// An empty range at the group's start offset in each partition with unfinished records before `ends`. `None` during an outage.
+async fn waiting_at(
     session: &Session,
     group: &str,
     ends: &BTreeMap<TopicPartition, i64>,
-) -> Result<bool, Failure> {
+) -> Result<Option<Ranges>, Failure> {
     let offsets = match share_offsets(session, group).await {
-        Err(error) if error.is_retriable() => return Ok(false),
+        Err(error) if error.is_retriable() => return Ok(None),
         offsets => offsets?,
     };
-    Ok(ends.iter().all(|(partition, end)| {
-        matches!(offsets.get(partition), Some(Ok(it)) if it.lag == Some(0) || it.start_offset >= Some(*end))
-    }))
+    let waiting = ends.iter().filter_map(|(partition, end)| {
+        let start = match offsets.get(partition) {
+            Some(Ok(it)) if it.lag == Some(0) || it.start_offset >= Some(*end) => return None,
+            Some(Ok(it)) => it.start_offset.unwrap_or(-1),
+            _ => -1,
+        };
+        Some((partition.clone(), start..start))
+    });
+    Ok(Some(waiting.collect()))
 }
 
 /// The settings of a consumer that acquires no more records than it asks for. Others would lose a delivery attempt when

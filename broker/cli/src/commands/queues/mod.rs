@@ -12,8 +12,8 @@ use millrace_client::{
 };
 use millrace_metadata::config::{
     BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, DeadLetterSupport, MIRROR_STATE, QueueTopic,
-    RETENTION_QUEUE, SHARE_ISOLATION_LEVEL, SHARE_OFFSET_RESET, dead_letter_prefix_or_default,
-    default_dead_letter_topic, queue_defaults,
+    RETENTION_QUEUE, SHARE_ISOLATION_LEVEL, SHARE_OFFSET_RESET, ShareOffsetReset,
+    dead_letter_prefix_or_default, default_dead_letter_topic, queue_defaults,
 };
 use millrace_metadata::image::SHARE_VERSION;
 use millrace_protocol::groups::GroupKind;
@@ -103,7 +103,7 @@ enum Change {
 struct Plan {
     topic: String,
     dead_letters: String,
-    starts_at_first_job: bool,
+    start: Position,
     changes: Vec<Change>,
 }
 
@@ -111,7 +111,7 @@ async fn run(session: &Session, args: QueuesArgs, screen: &mut Screen<'_>) -> Re
     let Action::Create(args) = args.action;
     let queue = args.queue.as_str();
     check_group(session, queue).await?;
-    let Plan { topic, dead_letters, starts_at_first_job, changes } = plan(session, &args, screen).await?;
+    let Plan { topic, dead_letters, start, changes } = plan(session, &args, screen).await?;
     for change in &changes {
         change.send(session, true).await?;
     }
@@ -128,9 +128,7 @@ async fn run(session: &Session, args: QueuesArgs, screen: &mut Screen<'_>) -> Re
             change.send(session, false).await.map_err(unfinished)?;
             change.wait_until_visible(session).await;
         }
-        if starts_at_first_job {
-            set_start(session, queue, &topic).await.map_err(unfinished)?;
-        }
+        set_start(session, queue, &topic, start).await.map_err(unfinished)?;
     }
 
     let changes = Vec::from_iter(changes.iter().map(Change::text));
@@ -197,8 +195,8 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
 
     let of_jobs = existing_settings(session, topic).await?;
     let entries = of_jobs.as_deref().unwrap_or_default();
-    if own.is_empty() {
-        warn_if_mirrored(queue, topic, entries, screen);
+    if own.is_empty() && is_mirrored(entries) {
+        screen.warn(format!("'{topic}' has mirrored records, so the queue repeats the jobs that were finished at the source; to skip all present jobs, run `millrace groups reset {queue} --queue --topic {topic} --to latest`"));
     }
     if let Some(other) = other_queue(entries, queue)
         && value(entries, "retention.ms") != Some("-1")
@@ -222,7 +220,13 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
             screen.warn(format!("'{queue}' keeps its {key}={chosen}, so it {risk}"));
         }
     }
-    let starts_at_first_job = value(&own, SHARE_OFFSET_RESET).is_none_or(|start| start == "earliest");
+    let start = match value(&own, SHARE_OFFSET_RESET).and_then(|text| ShareOffsetReset::parse(text.trim())) {
+        Some(ShareOffsetReset::Earliest) | None => Position::Earliest,
+        Some(ShareOffsetReset::Latest) => Position::Latest,
+        Some(ShareOffsetReset::ByDuration(ms)) => {
+            Position::Time(jiff::Timestamp::now().as_millisecond().saturating_sub(ms).max(0))
+        }
+    };
     safe.retain(|key, _| value(&own, key).is_none());
     safe.insert(DEAD_LETTER_TOPIC.to_owned(), dead_letters.clone());
     let for_group = Vec::from_iter(safe.iter().map(|(key, value)| (key.as_str(), value.as_str())));
@@ -236,7 +240,7 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
     Ok(Plan {
         topic: topic.to_owned(),
         dead_letters,
-        starts_at_first_job,
+        start,
         changes: changes.into_iter().flatten().collect(),
     })
 }
@@ -252,10 +256,8 @@ async fn known_prefix(session: &Session) -> Option<String> {
     if session.may_describe_cluster() { dead_letter_prefix(session).await } else { None }
 }
 
-fn warn_if_mirrored(queue: &str, topic: &str, settings: &[ConfigEntry], screen: &mut Screen<'_>) {
-    if value(settings, MIRROR_STATE).is_some_and(|state| !state.is_empty()) {
-        screen.warn(format!("'{topic}' has mirrored records, so the queue repeats the jobs that were finished at the source; to skip all present jobs, run `millrace groups reset {queue} --queue --topic {topic} --to latest`"));
-    }
+fn is_mirrored(settings: &[ConfigEntry]) -> bool {
+    value(settings, MIRROR_STATE).is_some_and(|state| !state.is_empty())
 }
 
 /// The topic that the queue reads, or its own name if it is new.
@@ -331,15 +333,18 @@ fn topic_change(
 }
 
 /// Gives a queue its start offsets, so that it has a lag before its first worker. A queue that knows the topic keeps its own.
-async fn set_start(session: &Session, queue: &str, topic: &str) -> Result<(), Failure> {
+async fn set_start(session: &Session, queue: &str, topic: &str, start: Position) -> Result<(), Failure> {
     let partitions = partitions_of(&session.topic(topic).await?);
-    let starts = Position::Earliest.offsets(session, &partitions).await?;
+    let starts = start.offsets(session, &partitions).await?;
     let has_members = check_members(session, GroupKind::Share, queue).await.is_err();
-    if has_members || start_offsets(session, queue).await?.keys().any(|partition| *partition.topic == *topic)
-    {
+    if has_members || has_started(session, queue, topic).await? {
         return Ok(());
     }
     commit(session, GroupKind::Share, queue, starts).await
+}
+
+async fn has_started(session: &Session, queue: &str, topic: &str) -> Result<bool, Failure> {
+    Ok(start_offsets(session, queue).await?.keys().any(|partition| *partition.topic == *topic))
 }
 
 impl Change {

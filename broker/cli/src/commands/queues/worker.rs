@@ -8,10 +8,11 @@ use millrace_metadata::config::{
 use millrace_protocol::ErrorCode;
 
 use super::{
-    Change, describe, group_resource, known_prefix, missing, own_settings, set_start, share_version,
-    topic_resource, warn_if_mirrored,
+    Change, describe, group_resource, has_started, is_mirrored, known_prefix, missing, own_settings,
+    set_start, share_version, topic_resource,
 };
 use crate::commands::failure::Failure;
+use crate::commands::position::Position;
 use crate::commands::screen::Screen;
 use crate::commands::session::Session;
 use crate::commands::target::{find, value};
@@ -50,20 +51,30 @@ pub(crate) async fn set_up(
             topics.first().unwrap_or(&queue)
         ))
     };
-    let unset = match unset {
+    let mut unset = match unset {
         Ok(unset) => unset,
         // The user may not see the settings, which are probably complete.
         Err(_) if exists => return Ok(()),
         Err(failure) => return Err(refusal(failure)),
     };
 
-    let filled = async {
-        if let Some(name) = unset.get(DEAD_LETTER_TOPIC) {
-            create_dead_letters(session, name, topics).await?;
-        }
-        make(session, Change::Alter(group_resource(queue), Vec::from_iter(unset.clone()))).await
-    };
-    match filled.await {
+    let lacks_start = unset.contains_key(SHARE_OFFSET_RESET);
+    if lacks_start {
+        check_mirrors(session, queue, topics).await?;
+    }
+
+    let mut filled = Ok(());
+    if let Some(name) = unset.get(DEAD_LETTER_TOPIC) {
+        filled = create_dead_letters(session, name, topics).await;
+    }
+    if filled.is_err() {
+        unset.remove(DEAD_LETTER_TOPIC);
+    }
+    // An existing queue gets the other settings also without dead letters.
+    if (exists || filled.is_ok()) && !unset.is_empty() {
+        filled = filled.and(make(session, Change::Alter(group_resource(queue), Vec::from_iter(unset))).await);
+    }
+    match filled {
         Err(failure) if exists => {
             screen.warn(format!(
                 "queue '{queue}' lacks the settings of `millrace queues create`: {}",
@@ -71,14 +82,29 @@ pub(crate) async fn set_up(
             ));
         }
         Err(failure) => return Err(refusal(failure)),
-        Ok(()) if !exists && unset.contains_key(SHARE_OFFSET_RESET) => {
+        Ok(()) if !exists && lacks_start => {
             for topic in topics {
-                warn_if_mirrored(queue, topic, &visible_settings(session, topic).await, screen);
                 // It is for leaders that do not know the setting yet, and fails if another worker has joined meanwhile.
-                let _started = set_start(session, queue, topic).await;
+                let _started = set_start(session, queue, topic, Position::Earliest).await;
             }
         }
         Ok(()) => {}
+    }
+    Ok(())
+}
+
+/// Fails if the queue has yet to start in a topic with mirrored records, whose jobs may have been finished at the source.
+async fn check_mirrors(session: &Session, queue: &str, topics: &[&str]) -> Result<(), Failure> {
+    for topic in topics {
+        if is_mirrored(&visible_settings(session, topic).await) && !has_started(session, queue, topic).await?
+        {
+            return Err(Failure::new(format!(
+                "'{topic}' has mirrored records, so queue '{queue}' would repeat the jobs that were finished at the source"
+            ))
+            .hint(format!(
+                "choose its start with `millrace groups reset {queue} --queue --topic {topic} --to latest`, or with another position"
+            )));
+        }
     }
     Ok(())
 }

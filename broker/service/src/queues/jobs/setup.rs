@@ -106,7 +106,13 @@ impl Jobs {
 
         // The worker has not asked for this change, so the audit log reports no denial.
         let result = if sender.principal.access.allows(Operation::ALTER_CONFIGS, Resource::group(group)) {
-            self.apply(sender, group, setup, &unset).await
+            let result = self.apply(sender, group, setup, &unset).await;
+            let mut others = unset.clone();
+            if result.is_err() && exists && others.remove(DEAD_LETTER_TOPIC).is_some() && !others.is_empty() {
+                // They need no dead-letter topic. The first failure is reported.
+                let _applied = self.apply(sender, group, setup, &others).await;
+            }
+            result
         } else {
             let message =
                 format!("This needs the permission {} on the group {group}.", Operation::ALTER_CONFIGS);
