@@ -43,6 +43,23 @@ for result in map(echo.get_backend().get_result, {ids}):
 """))
 
 
+def test_a_task_waits_for_the_transaction_of_another_database(shop):
+    shop.shell("""
+from django.db import connections, transaction
+connections.settings["orders"] = connections.settings["default"]
+with transaction.atomic(using="orders"):
+    echo.enqueue("rolled back")
+    with transaction.atomic():
+        echo.enqueue("rolled back after the commit of the table's database")
+    transaction.set_rollback(True, using="orders")
+with transaction.atomic(using="orders"):
+    echo.enqueue("committed")
+""")
+    shop.worker()
+    wait_for_statuses(shop, "SUCCESSFUL")
+    assert [event["name"] for event in shop.events()] == ["committed"]
+
+
 @pytest.mark.parametrize("environment", ["django-6", pytest.param("kafka-python-3", marks=pytest.mark.long)])
 def test_tasks_commit_with_their_transaction_and_have_results(shop):
     shop.worker("--queue", "default")

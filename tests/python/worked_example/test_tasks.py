@@ -349,18 +349,31 @@ transaction.commit()
     assert announced[0] == "before the commit" and sorted(announced[1:]) == ["committed", "from a hook", "manual"]
 
 
-def test_the_commit_raises_if_its_task_is_not_stored(project):
+def test_a_refused_task_is_logged_and_raised_after_the_other_tasks_and_hooks(project):
     lines = project.shell("""
+import logging
 from django.db import transaction
 from millrace.queues import RefusedError
+class Printer(logging.Handler):
+    def emit(self, record):
+        print(record.getMessage())
+logging.getLogger("millrace").addHandler(Printer(logging.ERROR))
+def announce(task_result, **_):
+    print("announced", task_result.args[0][:5])
+signals.task_enqueued.connect(announce)
 try:
     with transaction.atomic():
-        echo.enqueue("x" * 2_000_000)
-        print("enqueued")
+        for _ in range(2):
+            print(echo.enqueue("x" * 2_000_000).id)
+        echo.enqueue("small")
+        transaction.on_commit(lambda: print("hook"))
 except RefusedError:
     print("refused")
 """)
-    assert lines == ["enqueued", "refused"]
+    lost = [f"task shop.tasks.echo {result_id} may be lost, although its transaction is committed" for result_id in lines[:2]]
+    assert lines[2:] == [*lost, "announced small", "hook", "refused"]
+    project.worker()
+    assert [event["name"] for event in project.wait_for(1)] == ["small"]
 
 
 def test_a_project_must_name_its_prefix_and_runs_only_its_own_tasks(project):

@@ -32,7 +32,7 @@ from millrace.django.framework import (
 )
 from millrace.django.records import new_record, planned_time
 from millrace.queues import Client, Limits, Queue, Schedule
-from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout
+from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout, logger
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -199,23 +199,40 @@ class MillraceBackend(BaseTaskBackend):
         result = new_result(self, task, args, kwargs)
         record = new_record(result)
 
-        with tracing.sending(result, record):
-            text = json.dumps(record, allow_nan=False)
+        def store(text: str) -> None:
             if self.settings.RESULTS:
                 # Models can be imported only if their application is installed.
                 from millrace.django.results import outbox
 
                 outbox.add(self, result, text, planned_time(record))
             else:
-                _after_commit(partial(self.send, task.queue_name, text))
+                self.send(task.queue_name, text)
+            # The task is stored, so an error of a receiver must not look like a failure to enqueue.
+            signals.task_enqueued.send_robust(type(self), task_result=result)
 
-        # The task is stored, so an error of a receiver must not look like a failure to enqueue.
-        announce = partial(signals.task_enqueued.send_robust, type(self), task_result=result)
-        if self.settings.RESULTS:
-            announce()
-        else:
-            _after_commit(announce)
+        with tracing.sending(result, record):
+            text = json.dumps(record, allow_nan=False)
+            if databases := self._awaited_databases():
+                _after_commit(databases, partial(store, text), result)
+            else:
+                store(text)
         return result
+
+    def _awaited_databases(self) -> set[str]:
+        """The databases whose open transactions must commit before a task is stored."""
+        # Without autocommit, the end of `atomic()` commits nothing, and Django may never run a hook.
+        databases = {
+            connection.alias
+            for connection in connections.all(initialized_only=True)
+            if connection.in_atomic_block and connection.commit_on_exit
+        }
+        if self.settings.RESULTS:
+            from millrace.django.results.models import rows
+
+            # The row is part of that transaction.
+            if databases == {rows().db}:
+                return set()
+        return databases
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:
         if not self.settings.RESULTS:
@@ -233,24 +250,27 @@ class MillraceBackend(BaseTaskBackend):
         return store.to_result(row, task.using(backend=row.backend, queue_name=row.queue, priority=0))
 
 
-def _after_commit(action: Callable[[], object]) -> None:
-    """Runs `action` once all open transactions of this thread are committed. Its exception reaches the caller that commits."""
-    # Without autocommit, the end of `atomic()` commits nothing, and Django may never run a hook.
-    pending = {
-        connection.alias
-        for connection in connections.all(initialized_only=True)
-        if connection.in_atomic_block and connection.commit_on_exit
-    }
+def _after_commit(databases: set[str], store: Callable[[], None], result: TaskResult[..., Any]) -> None:
+    """Runs `store` once the transactions of all `databases` are committed. Logs its exception, and raises it after the other hooks."""
+    pending = set(databases)
 
-    def committed(alias: str) -> None:
+    def fail(error: Exception) -> None:
+        raise error
+
+    def committed(alias: str, hooks: list[Any]) -> None:
         pending.discard(alias)
-        if not pending:
-            action()
+        if pending:
+            return
+        try:
+            store()
+        except Exception as error:  # noqa: BLE001 (the last hook raises it)
+            logger.exception("task %s %s may be lost, although its transaction is committed", result.task.module_path, result.id)
+            # An exception drops the later hooks. Django is running this list, unless a rollback to a savepoint has replaced it.
+            hooks.append((set(), partial(fail, error), False))
 
-    if not pending:
-        action()
-    for alias in pending:
-        connections[alias].on_commit(partial(committed, alias))
+    for alias in databases:
+        connection = connections[alias]
+        connection.on_commit(partial(committed, alias, connection.run_on_commit))
 
 
 def new_result(backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
