@@ -16,6 +16,7 @@ use millrace_metadata::config::DEAD_LETTER_ENABLE;
 
 use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_error};
 use crate::conditions::{LAGGING, READY, RESTORED, find};
+use crate::consumer_group::queue::{self, QueueContext, QueueOutcome};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::status::unmanageable;
 use crate::consumer_group::{self, ValidatedGroup, config, initialize, start, warnings};
@@ -251,29 +252,51 @@ impl Applier<'_> {
         Ok(row(is_ready, &ready.reason, detail))
     }
 
-    /// Sets the configs of a group, and the missing start offsets of a share group. Returns whether there are changes, and
-    /// the problem if the brokers reject them.
+    /// Sets the configs of a group. A share group also gets its dead-letter topic and its missing start offsets. Returns whether
+    /// there are changes, and the outcome with the problem if the brokers reject them.
     async fn prepare_group(
         &self,
         group: &ValidatedGroup,
+        set: &ResourceSet,
         observation: &mut Arc<GroupObservation>,
-    ) -> Result<(bool, Option<Problem>), ClientError> {
+    ) -> Result<(bool, QueueOutcome), ClientError> {
         // Without Kubernetes, it is unknown which configs earlier manifests have set.
         let changes = config::changes(group, &[], &observation.configs);
-        let mut problem = None;
+        let mut outcome = QueueOutcome::default();
         if !changes.is_empty() {
             (self.show)(&diff::group_configs(&group.id, &changes, self.color));
-            problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
+            outcome.problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
         }
-        if problem.is_some() || !initialize::is_due(observation) {
-            return Ok((!changes.is_empty(), problem));
+        if outcome.problem.is_some() {
+            return Ok((true, outcome));
         }
-        let offsets = initialize::start_offsets(self.monitor, group, observation).await?;
-        (self.show)(&diff::offsets(&group.id, observation, &offsets, self.color));
-        if !self.dry_run {
-            problem = initialize::apply(self.monitor, group, &offsets, observation).await?;
+
+        let context = QueueContext {
+            created_ms: None,
+            is_young: false,
+            awaits_promotion: false,
+            is_described: &|name| Ok(set.topics.iter().any(|topic| topic.name == *name)),
+            dry_run: self.dry_run,
+        };
+        outcome = queue::set_up(self.monitor, group, observation, &context).await?;
+        if let Some(name) = &outcome.created {
+            (self.show)(&format!("topic {name}, for the dead letters of group {}\n", group.id));
         }
-        Ok((true, problem))
+        if !outcome.changes.is_empty() {
+            (self.show)(&diff::group_configs(&group.id, &outcome.changes, self.color));
+        }
+
+        let mut offsets = initialize::start_offsets(self.monitor, group, observation).await?;
+        offsets.retain(|partition, _| !outcome.undecided.contains(&partition.topic));
+        if !offsets.is_empty() {
+            (self.show)(&diff::offsets(&group.id, observation, &offsets, self.color));
+        }
+        if !offsets.is_empty() && !self.dry_run {
+            let rejection = initialize::apply(self.monitor, group, &offsets, observation).await?;
+            outcome.problem = rejection.or(outcome.problem);
+        }
+        let is_set_up = outcome.created.is_some() || !outcome.changes.is_empty();
+        Ok((!changes.is_empty() || is_set_up || !offsets.is_empty(), outcome))
     }
 
     async fn apply_group(&self, group: &ValidatedGroup, set: &ResourceSet) -> Result<Row, ClientError> {
@@ -292,7 +315,7 @@ impl Applier<'_> {
         if self.dry_run {
             assume_topics(Arc::make_mut(&mut observation), group, &set.topics);
         }
-        let (mut has_changes, problem) = self.prepare_group(group, &mut observation).await?;
+        let (mut has_changes, prepared) = self.prepare_group(group, set, &mut observation).await?;
         let state = |observation: &GroupObservation| {
             group
                 .reset
@@ -325,6 +348,7 @@ impl Applier<'_> {
             has_changes = true;
             (self.show)(&diff::group_configs(&group.id, &[change], self.color));
         }
+        let problem = prepared.unknown_start(&observation).or(prepared.problem);
         let input = consumer_group::status::StatusInput {
             group,
             generation: None,

@@ -292,8 +292,13 @@ fn rejected_configs_keep_a_queue_from_starting(cluster: &Fixture) {
 }
 
 fn the_obstacles_to_dead_letters_and_queues_are_named(cluster: &Fixture) {
+    cluster.write(&group("careful", "type: Share, topics: [late]"));
+    assert_eq!(until_row(cluster, "careful", "StartUnknown"), 1);
+
     let write = |target: &str| {
-        cluster.write(&group("careful", &format!("type: Share, topics: [late], deadLetterTopic: {target}")));
+        let spec =
+            format!("type: Share, topics: [late], deadLetterTopic: {target}, config: {{{START}: latest}}");
+        cluster.write(&group("careful", &spec));
     };
     let set_level = |level| {
         let levels = [("share.version".to_owned(), level)];
@@ -301,8 +306,10 @@ fn the_obstacles_to_dead_letters_and_queues_are_named(cluster: &Fixture) {
     };
     write("failures");
     assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,WrongPrefix"), 1);
+    write("dlq.created");
+    assert_eq!(until_row(cluster, "careful", "Inactive"), 0);
+    assert_eq!(cluster.partitions("dlq.created"), 1);
     write("dlq.late");
-    assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,TopicNotFound"), 1);
     cluster.create("dlq.late", 1);
     assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,TopicNotEnabled"), 1);
     cluster.set_config("dlq.late", ACCEPTS, "true");
