@@ -26,8 +26,11 @@ impl Cluster {
     fn new(brokers: i32, file: &[(&str, &str)]) -> Self {
         let file = file.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut cluster = Self { image: ClusterImage::new("MkU3OEVBNTcwNTJENDM2Qg"), file };
-        cluster.image =
-            cluster.image.apply(&bootstrap_records(&cluster.image, &cluster.settings())).unwrap().0;
+        cluster.image = cluster
+            .image
+            .apply(&bootstrap_records(&cluster.image, &cluster.settings()))
+            .expect("valid records")
+            .0;
         (1..=brokers).for_each(|id| cluster.register(id, None));
         cluster
     }
@@ -59,8 +62,10 @@ impl Cluster {
 
     /// Returns the replicas of the first partition of `__consumer_offsets`.
     fn grow(&mut self) -> Vec<i32> {
-        self.image = self.image.apply(&grow_internal_topics(&self.image, &self.settings())).unwrap().0;
-        self.image.topics.by_name(OFFSETS).unwrap().partition(0).unwrap().replicas.clone()
+        self.image =
+            self.image.apply(&grow_internal_topics(&self.image, &self.settings())).expect("valid records").0;
+        let topic = self.image.topics.by_name(OFFSETS).expect("the topic exists");
+        topic.partition(0).expect("it has a partition").replicas.clone()
     }
 }
 
