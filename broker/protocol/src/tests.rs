@@ -114,8 +114,13 @@ fn compare<M: Message + Arbitrary + PartialEq + Debug, K: Theirs + Encodable + D
             hex(&ours)
         ));
     }
-    // The crate keeps unknown tagged fields and would encode them again.
-    if format!("{read:?}").replace("unknown_tagged_fields: {}", "").contains("unknown_tagged_fields") {
+    // The crate keeps unknown tagged fields and would encode them again. Millrace's own tags begin at 10000.
+    let text = format!("{read:?}");
+    if text
+        .split("unknown_tagged_fields: {")
+        .skip(1)
+        .any(|tags| !tags.starts_with('}') && !tags.starts_with("10000:"))
+    {
         return Err(format!("kafka-protocol does not know a tag: {read:?}"));
     }
     let mut theirs = BytesMut::new();

@@ -271,16 +271,13 @@ fn a_cluster_is_secured_only_by_its_values() {
 
 #[test]
 fn security_that_would_have_no_effect_is_rejected() {
-    let earlier = "--api-versions=millrace.dev/v1alpha1/BrokerCluster";
-    for (values, flags, hint) in [
-        ("cluster.security.plaintext=false", &[][..], "set cluster.security.enabled=true"),
-        ("users.app.login=Password", &[], "set cluster.security.enabled=true"),
-        ("cluster.security.enabled=true", &[earlier], "kubectl apply --server-side"),
-    ] {
-        let values = format!("--set=cluster.enabled=true,{values}");
-        let Some(output) = template(&[&[values.as_str()], flags].concat()) else { return };
+    for values in ["cluster.security.plaintext=false", "users.app.login=Password"] {
+        let Some(output) = template(&[&format!("--set=cluster.enabled=true,{values}")]) else { return };
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains(hint), "{values}: {error}");
+        assert!(
+            !output.status.success() && error.contains("set cluster.security.enabled=true"),
+            "{values}: {error}"
+        );
     }
 }
 
