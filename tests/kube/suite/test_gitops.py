@@ -56,10 +56,11 @@ def test_a_cluster_adopts_the_objects_that_its_predecessor_has_left(kafka):
     settle(kafka)
     kinds = "statefulsets,services,configmaps,secrets,serviceaccounts,poddisruptionbudgets,networkpolicies"
     listed = f"get {kinds} --selector app.kubernetes.io/instance=main -o json"
-    owners = lambda: {one["metadata"]["uid"]: [it["uid"] for it in one["metadata"].get("ownerReferences", [])] for one in json.loads(kafka.kubectl(listed))["items"]}
+    owners = lambda: {one["metadata"]["uid"]: [it["uid"] for it in one["metadata"].get("ownerReferences", []) if it["kind"] == "BrokerCluster"] for one in json.loads(kafka.kubectl(listed))["items"]}
     before, pod = owners(), kafka.get("pod main-broker-0")["metadata"]["uid"]
     kafka.kubectl("delete brokercluster main --cascade=orphan --timeout=60s")
     assert len(before) == 11 and owners() == {one: [] for one in before}
+    assert {owner["kind"] for owner in kafka.get("networkpolicy main-broker")["metadata"]["ownerReferences"]} == {"StatefulSet", "Pod"}
     kafka.apply(manifest)
     uid = settle(kafka)["metadata"]["uid"]
     assert owners() == {one: [uid] for one in before} and kafka.get("pod main-broker-0")["metadata"]["uid"] == pod

@@ -115,12 +115,15 @@ pub fn prerequisites(
     changes
 }
 
-/// Kubernetes deletes the object only after its last owner, so that it protects the pods of a deleted cluster while they stop.
+/// Kubernetes deletes the object only after its last owner, so that it protects the pods of a deleted cluster while they stop, and
+/// those of an orphaned StatefulSet.
 fn outlasting_pods(mut object: Value, children: &Children) -> Value {
+    let sets = children.stateful_sets();
+    let sets = sets.map(|set| json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": set.name_any(), "uid": set.uid() }));
     let pods = children.pods.iter();
     let pods = pods.map(|pod| json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid }));
     if let Some(owners) = object["metadata"]["ownerReferences"].as_array_mut() {
-        owners.extend(pods);
+        owners.extend(sets.chain(pods));
     }
     object
 }

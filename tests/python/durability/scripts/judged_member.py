@@ -4,11 +4,14 @@ Its arguments are the brokers, the group, the topic, the group protocol and what
 the partition at the value `poison`, `crash` there without committing it, or sleep for a number of seconds.
 """
 
+import signal
 import sys
 import time
 
 from confluent_kafka import Consumer, TopicPartition
 
+# It leaves the group on SIGINT, which a background job inherits as ignored.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 servers, group, topic, protocol, action = sys.argv[1:]
 settings = {"bootstrap.servers": servers, "group.id": group, "client.id": f"{group}-app", "group.protocol": protocol}
 # By default, the library also commits a record on which the application has failed.
