@@ -365,6 +365,7 @@ def test_compacted_topics_of_a_queue_cause_warnings(caplog: pytest.LogCaptureFix
     with millrace.Broker(FREQUENT_RETENTION) as broker:
         jobs, create = Jobs(broker, "plain"), "millrace topics create --config cleanup.policy=compact"
         jobs.shell(f"{create} keyed && {create} dlq.keyed --config errors.deadletterqueue.group.enable=true")
+        jobs.shell("millrace groups reset keyed --queue --topic keyed --to earliest --yes")
         queues.Queue(jobs.client, "keyed").send("at risk", key="a")
         of_jobs, of_dead_letters = caplog.messages
         assert "topic keyed is compacted" in of_jobs and "replace earlier ones" in of_dead_letters

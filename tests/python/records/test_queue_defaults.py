@@ -133,6 +133,14 @@ def test_a_consumer_group_and_a_foreign_topic_are_left_alone(shop: Shop) -> None
     assert "dlq.readers" not in shop.out("topics list")
 
 
+def test_a_new_queue_refuses_a_compacted_topic(shop: Shop) -> None:
+    shop.run("topics create table --config cleanup.policy=compact")
+    assert shop.api.call("/queues/table/receive", {"topic": "table"})[0] == 409
+    assert shop.api.call("/queues/table", {"topic": "table"}, method="PUT")[0] == 409
+    assert "is compacted" in shop.error("consume table --queue table --until-end")
+    assert settings(shop, "group", "table") == {}
+
+
 @pytest.mark.parametrize("interface", ["put", "receive", "consume"])
 def test_an_existing_queue_gets_the_other_settings_without_its_dead_letters(shop: Shop, interface: str) -> None:
     name = f"partly-{interface}"

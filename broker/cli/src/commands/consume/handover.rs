@@ -100,6 +100,6 @@ pub(crate) fn write_out<O: AsMut<Io>>(
 pub(crate) fn unread_warning(io: &Io) -> Option<&'static str> {
     (io.has_consumed_records && io.is_pipe && pipe::is_closed()).then_some(
         "the reader has closed the pipe, and records that it has not processed may count as consumed; `millrace groups reset` \
-         delivers them again, and --max-messages takes only some records",
+         delivers them again, and --count takes only some records",
     )
 }

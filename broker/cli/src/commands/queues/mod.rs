@@ -282,13 +282,18 @@ async fn existing_settings(session: &Session, name: &str) -> Result<Option<Vec<C
     }
 
     let entries = describe(session, &topic_resource(name)).await?;
-    if value(&entries, "cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+    refuse_compacted(name, &entries)?;
+    Ok(Some(entries))
+}
+
+fn refuse_compacted(name: &str, settings: &[ConfigEntry]) -> Result<(), Failure> {
+    if value(settings, "cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         return Err(Failure::new(format!(
             "'{name}' is compacted, so a job would replace earlier ones with its key"
         ))
         .hint("choose another topic"));
     }
-    Ok(Some(entries))
+    Ok(())
 }
 
 /// The queue for which the retention of a topic waits, unless that is `queue`.

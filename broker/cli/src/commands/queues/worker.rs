@@ -9,7 +9,7 @@ use millrace_protocol::ErrorCode;
 
 use super::{
     Change, describe, group_resource, has_started, is_mirrored, known_prefix, missing, own_settings,
-    set_start, share_version, topic_resource,
+    refuse_compacted, set_start, share_version, topic_resource,
 };
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
@@ -44,6 +44,9 @@ pub(crate) async fn set_up(
     }
 
     let exists = exists(session, queue).await?;
+    for topic in topics.iter().filter(|_| !exists) {
+        refuse_compacted(topic, &visible_settings(session, topic).await)?;
+    }
     let refusal = |failure: Failure| {
         Failure::new(format!("cannot set up the new queue '{queue}': {}", failure.message)).hint(format!(
             "run `millrace queues create {queue} --topic {}` as a user who may do that; a worker needs AlterConfigs on the \

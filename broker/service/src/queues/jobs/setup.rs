@@ -103,6 +103,12 @@ impl Jobs {
             return Ok(false);
         }
         let exists = self.exists(sender, group).await?;
+        if !exists
+            && self.service.topic(&setup.topic).is_ok()
+            && let Some(message) = compaction_warning(&self.service, group, &setup.topic)
+        {
+            return Err(Failure::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
+        }
 
         // The worker has not asked for this change, so the audit log reports no denial.
         let result = if sender.principal.access.allows(Operation::ALTER_CONFIGS, Resource::group(group)) {
