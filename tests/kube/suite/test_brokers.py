@@ -171,7 +171,7 @@ def test_errors_of_the_kubernetes_api_are_reported_until_resolved(operator, shel
     kafka = KafkaNamespace(shell, namespace.name)
     kafka.kubectl("create quota nothing --hard=services=0")
     kafka.kubectl("create configmap main-broker --from-literal=mine=kept")
-    kafka.apply(json.dumps({**CLUSTER, "spec": {"config": CLUSTER["spec"]["config"]}}))
+    kafka.apply(json.dumps({**CLUSTER, "spec": {"temporary": True, "config": CLUSTER["spec"]["config"]}}))
     condition = kafka.wait_condition("brokercluster main", "Ready", "False", "ApplyFailed")
     assert "exceeded quota: nothing" in condition["message"], condition
     assert "ApplyFailed" in [reason for reason, _ in kafka.events("main")]

@@ -175,7 +175,7 @@ def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
     kafka.wait_ready("user/app")
     # Deletes a pod that does not start, instead of evicting it.
     for image in ["missing:1", "missing:2"]:
-        kafka.apply(json.dumps({**json.loads(CLUSTER), "metadata": {"name": "broken"}, "spec": {"image": image}}))
+        kafka.apply(json.dumps({**json.loads(CLUSTER), "metadata": {"name": "broken"}, "spec": {"temporary": True, "image": image}}))
         kafka.wait_for("pod broken-broker-0", f"has {image}", lambda pod, image=image: pod and pod["spec"]["containers"][0]["image"] == image)
     kafka.kubectl("delete user app --timeout=30s")
 

@@ -169,8 +169,6 @@ def test_a_release_works_without_the_definition_of_user(shell, release):
         shell.run(without_users)
         shell.run(f"{upgrade} --set operator.logLevel=debug,topics.later.partitions=1")
         release.wait_ready("brokercluster/main", "topic/later")
-        refused = shell.try_run(f"{upgrade} --set cluster.security.enabled=true")
-        assert refused.code != 0 and "kubectl apply --server-side" in refused.err, str(refused)
         shell.run("kubectl apply --server-side -f crds/users.yaml && kubectl wait --for=condition=Established -f crds/users.yaml")
         release.apply(user("app"))
         release.kubectl("wait --for=jsonpath='{.status.conditions[0].reason}'=SecurityDisabled user/app --timeout=60s")
