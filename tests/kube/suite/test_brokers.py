@@ -202,7 +202,7 @@ def test_errors_of_the_kubernetes_api_are_reported_until_resolved(operator, shel
     attempts = len(waits())
     # Only the API server knows the range of node ports.
     listener = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": "h", "nodePort": 80, "insecure": True}
-    kafka.apply(json.dumps({**CLUSTER, "spec": {"listeners": [listener]}}))
+    kafka.apply(json.dumps({**CLUSTER, "spec": {"temporary": True, "listeners": [listener]}}))
     condition = kafka.wait_condition("brokercluster main", "Ready", "False", "ApplyFailed")
     assert "nodePort" in condition["message"] and "80" in condition["message"], condition
     assert waits()[attempts] < 1.3, "the back-off starts again after a success"
