@@ -208,6 +208,10 @@ impl Log {
                 self.roll_if_unchanged(end_offset, now_ms)?;
             }
         }
+        if room == Room::Crowded {
+            // A stated size keeps its regular checks.
+            retention.bytes = -1;
+        }
         let count = self.count_deletable(
             &segments,
             end_offset,
