@@ -205,16 +205,6 @@ impl Log {
         self.high_watermark.load(Ordering::SeqCst)
     }
 
-    /// Sets the high watermark, limited to the offsets of the log, and returns it.
-    pub fn set_high_watermark(&self, offset: i64) -> i64 {
-        let view = self.view.read();
-        let offset = offset.clamp(view.start_offset, view.end_offset);
-        if self.high_watermark.swap(offset, Ordering::SeqCst) != offset {
-            self.mark_changed();
-        }
-        offset
-    }
-
     /// Raises the high watermark to `offset` unless it is higher already, and returns it.
     ///
     /// The operation is sequentially consistent, so that no fetch misses an advance: an append advances the high

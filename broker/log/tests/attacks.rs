@@ -66,7 +66,7 @@ fn open(disk: &SimDisk, is_replicated: bool) -> Result<(LogManager, Arc<Log>), L
     let logs =
         LogManager::open(LogManager::check(Arc::new(disk.clone()), manager)?, |_| Some(TOPIC), NOW_MS)?;
     let log = logs.open_replicas(&[(spec, replication)], NOW_MS).remove(0)?;
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     Ok((logs, log))
 }
 
@@ -84,7 +84,7 @@ fn append(log: &Log, id: i64, control: bool, key: &[u8], value: &[u8]) {
     let mut builder = BatchBuilder::new(BatchOptions { transactional: true, control, ..options });
     builder.append(timestamp_of(base_offset), Some(key), Some(value), &[]);
     log.append_as_follower(builder.build().unwrap(), NOW_MS).unwrap();
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
 }
 
 fn send(log: &Log, id: i64, key: i64, value: &str) {

@@ -63,7 +63,7 @@ fn a_damaged_checkpoint_does_not_move_the_high_watermark_below_the_log_start() {
     let logs = fixture.open();
     let log = logs.make(&part("t", 0));
     log.append(batch(&["x", "y", "z"]), &CLIENT).unwrap();
-    log.set_high_watermark(3);
+    log.advance_high_watermark(3);
     log.delete_records(2).unwrap();
     logs.close(-1).unwrap();
     drop(logs);
@@ -118,7 +118,7 @@ fn logs_are_unchanged_after_a_clean_shutdown() {
     let logs = fixture.open();
     let log = logs.make(&part("t", 0));
     log.append(producer_batch(1, 0, &["x", "y"]), &CLIENT).unwrap();
-    log.set_high_watermark(2);
+    log.advance_high_watermark(2);
     assert!(Arc::ptr_eq(&log, &logs.make(&part("t", 0))));
     logs.close(-1).unwrap();
     let cluster_id = logs.cluster_id().to_owned();
@@ -215,7 +215,7 @@ fn files_of_deleted_partitions_are_removed_after_a_delay() {
     let logs = fixture.open();
     let log = logs.make(&part("t", 0));
     log.append(batch(&["old"]), &CLIENT).unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     log.flush(i64::MAX).unwrap();
     logs.maintenance(NOW_MS + 60_000, Some(NOW_MS + 60_000));
     assert_eq!(fixture.text("/a/recovery-point-offset-checkpoint"), "0\n1\nt 0 1\n");
@@ -251,7 +251,7 @@ fn readers_of_a_deleted_partition_do_not_see_a_new_one() {
     assert_eq!((old.values(), new.values()), (vec!["old".to_owned()], vec!["new".to_owned()]));
     assert!(matches!(old.flush(i64::MAX), Err(LogError::Closed)));
     assert!(matches!(old.roll(NOW_MS), Err(LogError::Closed)));
-    old.set_high_watermark(1);
+    old.advance_high_watermark(1);
     assert_eq!(old.apply_retention(i64::MAX).unwrap(), 0);
     assert_eq!(new.values(), ["new"]);
 }
@@ -508,7 +508,7 @@ fn unchanged_checkpoints_are_not_written() {
     assert_eq!(logs.dir_failure(Path::new("/a")).map(|error| error.to_string()), None);
     let log = logs.get(&part("t", 0)).unwrap();
     log.append(batch(&["x"]), &CLIENT).unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     logs.maintenance(NOW_MS + 180_000, Some(NOW_MS + 180_000));
     let error = logs.dir_failure(Path::new("/a")).unwrap().to_string();
     assert!(error.contains("replication-offset-checkpoint"), "{error}");
@@ -528,14 +528,14 @@ fn maintenance_follows_the_intervals() {
     config.producers.expiration_ms = 500_000;
     let log = logs.create(&part("t", 0), TOPIC, Arc::new(config), NOW_MS).unwrap();
     log.append(producer_batch(1, 0, &["x"]), &CLIENT).unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     logs.maintenance(NOW_MS + 2_999, Some(NOW_MS + 2_999));
     assert_eq!(log.recovery_point(), 0);
     logs.maintenance(NOW_MS + 3_000, Some(NOW_MS + 3_000));
     assert_eq!(log.recovery_point(), 1, "flush.ms has passed");
     log.append(producer_batch(1, 1, &["y"]), &CLIENT).unwrap();
     log.roll(NOW_MS).unwrap();
-    log.set_high_watermark(2);
+    log.advance_high_watermark(2);
     logs.maintenance(NOW_MS + 3_001, Some(NOW_MS + 3_001));
     assert_eq!(log.recovery_point(), 2, "inactive segments are flushed");
     logs.maintenance(NOW_MS + 299_999, Some(NOW_MS + 299_999));
@@ -561,7 +561,7 @@ fn deleted_records_stay_deleted_after_a_crash() {
     let logs = fixture.open();
     let log = logs.make(&part("t", 0));
     log.append(batch(&["x", "y", "z"]), &CLIENT).unwrap();
-    log.set_high_watermark(3);
+    log.advance_high_watermark(3);
     log.delete_records(2).unwrap();
     logs.maintenance(NOW_MS + 60_000, Some(NOW_MS + 60_000));
     assert_eq!(fixture.text("/a/log-start-offset-checkpoint"), "0\n1\nt 0 2\n");
@@ -581,7 +581,7 @@ fn the_dirtiest_log_is_compacted_first() {
     let make = |topic: &str, records: i32| {
         let log = logs.create(&part(topic, 0), TOPIC, Arc::clone(&config), NOW_MS).unwrap();
         (0..records).for_each(|_| put_keyed(&log));
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
         log
     };
     let (small, large) = (make("small", 2), make("large", 40));
@@ -611,7 +611,7 @@ fn a_failed_compaction_does_not_block_other_logs() {
         let log = logs.create(&part(topic, 0), TOPIC, Arc::clone(&config), NOW_MS).unwrap();
         let records = if topic == "bad" { 60 } else { 20 };
         (0..records).for_each(|_| put_keyed(&log));
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
     }
     fixture.disk.fail(Call::Read, "/a/bad-0/00000000000000000000.log", 5, 0, usize::MAX);
     let cleaned: Vec<bool> = (0..3).map(|_| logs.compact_dirtiest_log(NOW_MS)).collect();

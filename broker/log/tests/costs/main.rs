@@ -117,7 +117,7 @@ fn thousand(disk: &CountingDisk, dir: &Path) -> Vec<LogSpec> {
             let producer = ProducerState { id: 1, epoch: 0, base_sequence };
             log.append(batch(1, Some(producer)), &CLIENT).unwrap();
         }
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
     }
     logs.close(-1).unwrap();
     spec
@@ -196,7 +196,7 @@ fn idle_logs_release_memory() {
                 ReadRequest { offset, max_bytes: 10_000, upper_bound: i64::MAX, min_one_batch: true };
             assert!(log.read(&request).unwrap().unwrap().len > 0);
         }
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
         for minute in 1..=3 {
             logs.maintenance(NOW_MS + minute * 60_000, Some(NOW_MS + minute * 60_000));
         }

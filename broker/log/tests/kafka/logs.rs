@@ -163,7 +163,7 @@ pub(crate) fn fill_keyed(log: &Log, round: i64) {
 /// Compacts the log.
 pub(crate) fn compact(log: &Log) {
     log.roll(NOW_MS).unwrap();
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     log.flush_inactive_segments().unwrap();
     let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
     let cleaned = log.compact(&cleanable, &mut OffsetMap::new(1 << 20), NOW_MS).unwrap();

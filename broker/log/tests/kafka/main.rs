@@ -132,7 +132,7 @@ fn a_log_cut_by_retention() {
     check("trimmed", false, |fixture| {
         let log = fixture.open_with(false, |config| config.retention.bytes = 6_000);
         logs::fill_plain(&log);
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
         assert!(log.apply_retention(logs::NOW_MS).unwrap() > 0);
         log.remove_deleted_files(i64::MAX).unwrap();
         fixture.close();

@@ -68,7 +68,7 @@ impl Leader {
     /// Appends and commits records whose keys are their offsets.
     fn write(&self, leader_epoch: i32, count: usize, value: &str) {
         (0..count).for_each(|_| self.append(leader_epoch, &self.log.end_offset().to_string(), Some(value)));
-        self.log.set_high_watermark(self.log.end_offset());
+        self.log.advance_high_watermark(self.log.end_offset());
     }
 
     /// Compacts twice, which also removes the tombstones.

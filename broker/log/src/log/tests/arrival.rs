@@ -20,7 +20,7 @@ fn fixture(compact: bool) -> Fixture {
 
 fn backfill(log: &Log) {
     log.append(keyed_batch(LAST_MONTH_MS, &[("key", Some("value"))]), &CLIENT).unwrap();
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
 }
 
 fn expired(log: &Log, now_ms: i64) -> i64 {
@@ -34,7 +34,7 @@ fn a_backfill_stays_for_a_week_even_on_a_full_disk_and_after_a_restart() {
     fixture.disk.set_now(NOW_MS + DAY_MS);
     fixture.restart();
     let log = fixture.open();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
 
     assert_eq!([WEEK_MS, WEEK_MS + 1].map(|age_ms| expired(&log, NOW_MS + age_ms)), [0, 1]);
     assert_eq!(log.apply_retention_on_full_disk(NOW_MS + WEEK_MS).unwrap(), 0);

@@ -20,7 +20,7 @@ fn compacted(config: &mut LogConfig) {
 
 /// Compacts the log as the manager does.
 fn compact_at(log: &Log, now_ms: i64) -> Option<CompactionResult> {
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     log.flush_inactive_segments().unwrap();
     let cleanable = log.cleanable(now_ms).unwrap()?;
     Some(log.compact(&cleanable, &mut OffsetMap::new(1 << 20), now_ms).unwrap())
@@ -55,7 +55,7 @@ fn size_retention_of_a_restored_log_applies_only_after_a_cleaning() {
         for key in 0..60 {
             log.append(keyed_batch(NOW_MS, &[(&key.to_string(), Some("value"))]), &CLIENT).unwrap();
         }
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
         if !is_paused {
             log.await_cleaning(0);
         }
@@ -124,7 +124,7 @@ fn compaction_on_a_full_disk_leaves_no_files() {
     for n in 0..60 {
         log.append(keyed_batch(NOW_MS, &[(&format!("key {n}"), Some("value"))]), &CLIENT).unwrap();
     }
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     log.flush_inactive_segments().unwrap();
     let before = state(&log);
     let files = || fixture.files().len();
@@ -186,10 +186,10 @@ fn the_active_segment_and_uncommitted_records_are_not_compacted() {
     }
     log.append(keyed_batch(NOW_MS, &[("a", Some("1"))]), &CLIENT).unwrap();
     log.flush_inactive_segments().unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
     assert_eq!((cleanable.first_dirty_offset, cleanable.end), (0, 1));
-    log.set_high_watermark(4);
+    log.advance_high_watermark(4);
     assert_eq!(log.cleanable(NOW_MS).unwrap().unwrap().end, 3);
 }
 
@@ -205,7 +205,7 @@ fn compaction_lags_are_respected() {
         log.append(keyed_batch(NOW_MS + n * 1_000, &[("a", Some("1"))]), &CLIENT).unwrap();
         log.roll(NOW_MS).unwrap();
     }
-    log.set_high_watermark(3);
+    log.advance_high_watermark(3);
     assert_eq!(log.cleanable(NOW_MS + 999).unwrap(), None, "all records are too new");
     let cleanable = log.cleanable(NOW_MS + 2_000).unwrap().unwrap();
     assert_eq!((cleanable.end, cleanable.overdue), (2, false));
@@ -255,7 +255,7 @@ fn cleanup_policies_can_be_combined() {
         log.append(keyed_batch(NOW_MS - age_days * DAY_MS, &[(key, Some("1"))]), &CLIENT).unwrap();
         log.roll(NOW_MS).unwrap();
     }
-    log.set_high_watermark(3);
+    log.advance_high_watermark(3);
     assert_eq!(log.apply_retention(NOW_MS).unwrap(), 1);
     compact_at(&log, NOW_MS).unwrap();
     assert_eq!((offsets(&log), log.start_offset()), (vec![2], 1));
@@ -273,7 +273,7 @@ fn a_small_map_needs_several_passes() {
         log.append(keyed_batch(NOW_MS, &[(&key, Some(&n.to_string()))]), &CLIENT).unwrap();
     }
     let before = state(&log);
-    log.set_high_watermark(4000);
+    log.advance_high_watermark(4000);
     log.flush_inactive_segments().unwrap();
     let mut map = OffsetMap::new(0);
     let mut passes = 0;
@@ -341,7 +341,7 @@ fn a_failed_compaction_changes_nothing() {
     for n in 0..20 {
         log.append(keyed_batch(NOW_MS, &[("a", Some(&format!("value {n}")))]), &CLIENT).unwrap();
     }
-    log.set_high_watermark(20);
+    log.advance_high_watermark(20);
     log.flush_inactive_segments().unwrap();
     let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
     fixture.disk.fail(crate::disk::sim::Call::Read, ".log", 5, 2, 1);
@@ -399,7 +399,7 @@ fn stop_while_compacting(changes: usize, end: impl Fn(&crate::disk::sim::SimDisk
         let records: Vec<_> = records.iter().map(|(key, value)| (&**key, value.as_deref())).collect();
         log.append(keyed_batch(NOW_MS, &records), &CLIENT).unwrap();
     }
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     log.flush(i64::MAX).unwrap();
     fixture.params.recovery_point = log.recovery_point();
     let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
@@ -452,7 +452,7 @@ fn a_failed_rename_during_compaction_loses_no_key() {
             log.append(keyed_batch(NOW_MS, &[(&key, Some(&value))]), &CLIENT).unwrap();
         }
         let expected = state(&log);
-        log.set_high_watermark(40);
+        log.advance_high_watermark(40);
         log.flush_inactive_segments().unwrap();
         let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
         fixture.disk.fail(crate::disk::sim::Call::Rename, "", 5, skip, 1);

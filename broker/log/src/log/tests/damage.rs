@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_protocol::records::Batches;
 use rustix::io::Errno;
@@ -325,7 +326,7 @@ fn records_that_are_restored_or_replace_truncated_ones_do_not_count_as_compacted
 #[test]
 fn a_leader_without_batches_in_its_epoch_remembers_the_epoch() {
     let (mut fixture, log) = replica();
-    log.set_high_watermark(2 * BATCHES - 2);
+    log.high_watermark.store(2 * BATCHES - 2, Ordering::SeqCst);
     log.assign_epoch(5);
     log.save_leadership(5).unwrap();
     let log = restart(&mut fixture, false);

@@ -207,7 +207,7 @@ fn a_flush_does_not_create_removed_files() {
     log.put(&["old"]);
     log.roll(NOW_MS).unwrap();
     log.put(&["new"]);
-    log.set_high_watermark(2);
+    log.advance_high_watermark(2);
     // A concurrent flush has this list of segments.
     let segments = log.view.read().segments.clone();
     log.delete_records(1).unwrap();

@@ -18,7 +18,7 @@ fn old_segments_are_deleted() {
         log.roll(NOW_MS).unwrap();
     }
     assert_eq!(log.apply_retention(NOW_MS).unwrap(), 0, "no record is committed");
-    log.set_high_watermark(3);
+    log.advance_high_watermark(3);
     assert_eq!(log.apply_retention(NOW_MS).unwrap(), 2);
     assert_eq!((log.start_offset(), log.end_offset()), (2, 3));
     let later = NOW_MS + 2 * DAY_MS;
@@ -33,13 +33,13 @@ fn retention_while(happens: impl FnOnce(&Log) + Send + 'static) -> Arc<Log> {
     let fixture = Fixture::with(|config| config.retention.ms = DAY_MS);
     let log = Arc::new(fixture.open());
     log.append(batch_at(-1, &["old"]), &CLIENT).unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     let (happened, same) = (Arc::new(AtomicBool::new(false)), Arc::clone(&log));
     fixture.disk.on_stat(".log", {
         let happened = Arc::clone(&happened);
         move || {
             happens(&same);
-            same.set_high_watermark(same.end_offset());
+            same.advance_high_watermark(same.end_offset());
             happened.store(true, Ordering::Relaxed);
         }
     });
@@ -83,7 +83,7 @@ fn a_large_log_loses_its_oldest_segments() {
     (0..10).for_each(|_| {
         log.put(&["0123456789"]);
     });
-    log.set_high_watermark(10);
+    log.advance_high_watermark(10);
     assert_eq!(log.apply_retention(NOW_MS).unwrap(), 7);
     assert_eq!((log.start_offset(), log.size_bytes()), (7, 3 * size as u64));
 }
@@ -95,7 +95,7 @@ fn files_of_deleted_segments_are_removed_after_a_delay() {
     log.put(&["old"]);
     log.roll(NOW_MS).unwrap();
     log.put(&["new"]);
-    log.set_high_watermark(2);
+    log.advance_high_watermark(2);
     log.delete_records(1).unwrap();
     let slice = log.records_from(1, 1000);
     assert_eq!(slice.len(), 1);
@@ -119,7 +119,7 @@ fn readers_can_finish_after_a_deletion() {
         crate::ReadRequest { offset: 0, max_bytes: 1000, upper_bound: i64::MAX, min_one_batch: true };
     let range = log.read(&request).unwrap().unwrap();
     log.roll(NOW_MS).unwrap();
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     log.delete_records(1).unwrap();
     log.apply_retention(NOW_MS).unwrap();
     log.remove_deleted_files(i64::MAX).unwrap();
@@ -150,7 +150,7 @@ fn deleted_records_stay_deleted() {
     let log = fixture.open();
     log.put(&["a"]);
     log.put(&["b"]);
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     assert!(matches!(log.delete_records(2), Err(LogError::OffsetOutOfRange { .. })), "not committed");
     assert_eq!(log.delete_records(1).unwrap(), 1);
     assert_eq!(log.delete_records(0).unwrap(), 1, "the start offset never decreases");
@@ -164,7 +164,7 @@ fn deleted_records_stay_deleted() {
     let log = fixture.open();
     assert_eq!(log.values(), ["b"], "no other file confirms the checkpoint");
     log.put(&["c"; 7]);
-    log.set_high_watermark(9);
+    log.advance_high_watermark(9);
     log.delete_records(9).unwrap();
     fixture.disk.damage(&fixture.params.dir.join("00000000000000000000.log"), Vec::clear).unwrap();
     fixture.restart();
@@ -184,7 +184,7 @@ fn truncation_removes_batches_epochs_and_producers() {
         let options = AppendOptions { leader_epoch: n / 10, ..CLIENT };
         log.append(producer_batch(1, n, &[&format!("value {n}")]), &options).unwrap();
     }
-    log.set_high_watermark(20);
+    log.advance_high_watermark(20);
     log.flush(i64::MAX).unwrap();
     let before = log.records_from(0, 1000);
     for end in [25, 20, 15, 9, 4, 0] {
@@ -219,7 +219,7 @@ fn full_truncation_removes_epochs_and_raises_the_high_watermark() {
     let mut fixture = Fixture::new();
     let log = fixture.open();
     log.put(&["a", "b"]);
-    log.set_high_watermark(1);
+    log.advance_high_watermark(1);
     log.truncate_fully(100, NOW_MS).unwrap();
     assert_eq!((log.start_offset(), log.end_offset(), log.size_bytes()), (100, 100, 0));
     assert_eq!((log.high_watermark(), log.latest_epoch()), (100, -1));

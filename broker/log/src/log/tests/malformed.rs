@@ -32,7 +32,7 @@ fn a_stored_malformed_batch_is_replicated_recovered_and_compacted_away_after_its
     );
 
     log.roll(NOW_MS).unwrap();
-    log.set_high_watermark(4);
+    log.advance_high_watermark(4);
     log.flush_inactive_segments().unwrap();
     let compact =
         || log.compact(&log.cleanable(NOW_MS).unwrap().unwrap(), &mut OffsetMap::new(1 << 20), NOW_MS);

@@ -12,7 +12,7 @@ const MIB: usize = 1 << 20;
 fn write(log: &Log, timestamp_ms: i64, now_ms: i64, bytes: usize) {
     let batch = keyed_batch(timestamp_ms, &[("k", Some(&"x".repeat(bytes)))]);
     log.append(batch, &AppendOptions { now_ms, ..CLIENT }).unwrap();
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
 }
 
 /// Writes a quarter of a MiB each hour for ten days. After each retention check, `check` gets the current hour and the number of

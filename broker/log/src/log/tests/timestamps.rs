@@ -45,7 +45,7 @@ fn records_without_timestamps_have_the_age_of_their_file() {
         fixture.disk.set_now(NOW_MS);
         let log = fixture.open();
         log.append(librdkafka(compression), &CLIENT).unwrap();
-        log.set_high_watermark(1);
+        log.advance_high_watermark(1);
         assert_eq!((stored_max_timestamp(&log, 0), log.records_from(0, 1000)[0].timestamp_ms), (-1, -1));
         assert_eq!(log.apply_retention(NOW_MS + DAY_MS).unwrap(), 0, "{compression}");
         assert_eq!(log.apply_retention(NOW_MS + DAY_MS + 1).unwrap(), 1, "{compression}");
@@ -88,7 +88,7 @@ fn compaction_keeps_corrected_timestamps() {
         log.append(sarama(Compression::Gzip), &CLIENT).unwrap();
     }
     log.roll(NOW_MS).unwrap();
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
     log.flush_inactive_segments().unwrap();
     let cleanable = log.cleanable(NOW_MS).unwrap().unwrap();
     log.compact(&cleanable, &mut OffsetMap::new(1 << 20), NOW_MS).unwrap();

@@ -39,7 +39,7 @@ fn end(log: &Log, id: i64, is_commit: bool) {
 }
 
 fn commit_all(log: &Log) {
-    log.set_high_watermark(log.end_offset());
+    log.advance_high_watermark(log.end_offset());
 }
 
 fn compact_at(log: &Log, now_ms: i64) {

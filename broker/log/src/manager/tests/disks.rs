@@ -35,7 +35,7 @@ fn a_replica_with_an_unreadable_sector_is_opened_for_a_repair() {
     let logs = fixture.open();
     let log = open(&logs, Some(0)).unwrap();
     (0..20).for_each(|_| _ = log.put(&[&"x".repeat(1000)]));
-    log.set_high_watermark(20);
+    log.advance_high_watermark(20);
     logs.maintenance(NOW_MS + 10_000, Some(NOW_MS + 10_000));
     let values = log.values();
     fixture.disk.kill();

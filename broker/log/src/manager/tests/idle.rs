@@ -51,7 +51,7 @@ fn records_producers_and_files_of_an_idle_log_expire() {
     fixture.config.intervals.retention_ms = 20_000;
     fixture.config.intervals.producer_expiry_ms = 35_000;
     let (logs, log) = idle_log(&fixture);
-    log.set_high_watermark(2);
+    log.advance_high_watermark(2);
     configure(&log, |config| {
         config.retention.ms = 15_000;
         config.retention.file_delete_delay_ms = 7_000;

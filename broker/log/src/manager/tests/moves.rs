@@ -34,7 +34,7 @@ fn moving() -> (Fixture, LogManager, Arc<Log>) {
     let log = open_log(&logs).unwrap();
     (0..30).for_each(|_| append(&log).unwrap());
     log.flush(i64::MAX).unwrap();
-    log.set_high_watermark(30);
+    log.advance_high_watermark(30);
     log.delete_records(2).unwrap();
     logs.maintenance(NOW_MS + 60_000, Some(NOW_MS + 60_000));
     logs.move_log(&t(), Path::new("/b")).unwrap();
@@ -289,7 +289,7 @@ fn compaction_pauses_only_while_a_log_moves() {
     let log = logs.create(&t(), TOPIC, Arc::new(config), NOW_MS).unwrap();
     for target in ["/a", "/b"] {
         (0..60).for_each(|_| put_keyed(&log));
-        log.set_high_watermark(log.end_offset());
+        log.advance_high_watermark(log.end_offset());
         logs.move_log(&t(), Path::new("/b")).unwrap();
         step(&logs);
         assert!(!logs.compact_dirtiest_log(NOW_MS));

@@ -43,7 +43,7 @@ fn script(logs: &LogManager, acknowledged: &mut Acknowledged) -> Result<(), LogE
             }
             8 => logs.maintenance(NOW_MS + 60_000, Some(NOW_MS + 60_000)),
             10 => {
-                stays.set_high_watermark(stays.end_offset());
+                stays.advance_high_watermark(stays.end_offset());
                 acknowledged.start = stays.delete_records(4)?;
                 logs.maintenance(NOW_MS + 400_000, Some(NOW_MS + 400_000));
             }

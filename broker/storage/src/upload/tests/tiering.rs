@@ -51,7 +51,7 @@ impl Leader {
             now_ms: NOW_MS,
         };
         self.log = Arc::new(Log::open(&FilePool::new(Arc::new(self.disk.clone()), 64), params).unwrap());
-        self.log.set_high_watermark(self.log.end_offset());
+        self.log.advance_high_watermark(self.log.end_offset());
     }
 
     /// Appends and commits a batch with two records, or a marker.
@@ -73,7 +73,7 @@ impl Leader {
             None => (0..2).for_each(|it| _ = batch.append(timestamp_ms + it, Some(b"k"), Some(b"v"), &[])),
         }
         self.log.append_as_follower(batch.build().unwrap(), NOW_MS).unwrap();
-        self.log.set_high_watermark(self.log.end_offset());
+        self.log.advance_high_watermark(self.log.end_offset());
     }
 
     fn follow(&self, leader: &Log) {
@@ -88,7 +88,7 @@ impl Leader {
                 appended => _ = appended.unwrap(),
             }
         }
-        self.log.set_high_watermark(leader.high_watermark());
+        self.log.advance_high_watermark(leader.high_watermark());
     }
 
     async fn retention(&self) -> Result<Retention<'_>, UploadError> {
