@@ -11,7 +11,7 @@ use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use millrace_log::disk::OsDisk;
 use millrace_log::{
     AppendOptions, AppendOrigin, Intervals, LogConfig, LogDir, LogManager, LogSpec, ManagerConfig,
-    TopicPartition,
+    Replication, TopicPartition,
 };
 use millrace_protocol::Uuid;
 use millrace_protocol::records::{BatchBuilder, BatchOptions, ProducerState};
@@ -36,7 +36,7 @@ fn open(dir: &Path) -> LogManager {
     LogManager::open(checked, |_| None, NOW_MS).unwrap()
 }
 
-fn specs() -> Vec<LogSpec> {
+fn specs() -> Vec<(LogSpec, Replication)> {
     let config = Arc::new(LogConfig::default());
     let specs = (0..PARTITIONS).map(|index| LogSpec {
         partition: TopicPartition::new("fixture", index),
@@ -44,11 +44,11 @@ fn specs() -> Vec<LogSpec> {
         config: Arc::clone(&config),
         dir: LogDir::Unassigned,
     });
-    specs.collect()
+    specs.map(|spec| (spec, Replication::default())).collect()
 }
 
-fn create_all(logs: &LogManager, specs: &[LogSpec]) {
-    logs.create_all(specs, NOW_MS).into_iter().for_each(|log| drop(log.unwrap()));
+fn create_all(logs: &LogManager, specs: &[(LogSpec, Replication)]) {
+    logs.open_replicas(specs, NOW_MS).into_iter().for_each(|log| drop(log.unwrap()));
 }
 
 fn idempotent_batch(base_sequence: i32) -> Bytes {

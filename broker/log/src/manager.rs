@@ -79,7 +79,7 @@ impl Default for Intervals {
     }
 }
 
-/// Parameters of [`LogManager::get_or_create`].
+/// Parameters of [`LogManager::open_replicas`].
 #[derive(Debug, Clone)]
 pub struct LogSpec {
     /// The partition.

@@ -70,18 +70,7 @@ pub struct Replication {
 }
 
 impl LogManager {
-    /// Opens the log of a partition. A new log is created in the data directory that the metadata assigns, or else in
-    /// the one of [`LogManager::move_log`] or with the fewest partitions. The log of an earlier topic with the same name is renamed to `-stray`, as
-    /// in Kafka, and never deleted. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// [`LogError::Storage`], [`LogError::BadFile`]. [`LogError::Offline`] if the log is or may be in a directory that is
-    /// offline, because an empty log would hide its records.
-    pub fn get_or_create(&self, spec: &LogSpec, now_ms: i64) -> Result<Arc<Log>, LogError> {
-        self.open_replica(spec, Replication::default(), now_ms)
-    }
-
-    fn open_replica(
+    pub(super) fn open_replica(
         &self,
         spec: &LogSpec,
         replication: Replication,
@@ -123,12 +112,15 @@ impl LogManager {
         opened
     }
 
-    /// Calls [`LogManager::get_or_create`] for many partitions in parallel. Results are in the order of `specs`.
-    pub fn create_all(&self, specs: &[LogSpec], now_ms: i64) -> Vec<Result<Arc<Log>, LogError>> {
-        parallel_map(self.threads(), specs, |spec| self.get_or_create(spec, now_ms))
-    }
-
-    /// As [`LogManager::create_all`], for partitions that may have other replicas.
+    /// Opens the logs of partitions in parallel. Results are in the order of `specs`. Blocks on disk I/O.
+    ///
+    /// A new log is created in the data directory that the metadata assigns, or else in the one of [`LogManager::move_log`] or
+    /// with the fewest partitions. The log of an earlier topic with the same name is renamed to `-stray`, as in Kafka, and never
+    /// deleted.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`], [`LogError::BadFile`]. [`LogError::Offline`] if the log is or may be in a directory that is
+    /// offline, because an empty log would hide its records.
     pub fn open_replicas(
         &self,
         specs: &[(LogSpec, Replication)],

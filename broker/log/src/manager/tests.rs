@@ -95,12 +95,13 @@ impl LogManager {
         now_ms: i64,
     ) -> Result<Arc<Log>, LogError> {
         let dir = LogDir::Unassigned;
-        self.get_or_create(&LogSpec { partition: partition.clone(), topic_id, config, dir }, now_ms)
+        let spec = LogSpec { partition: partition.clone(), topic_id, config, dir };
+        self.open_replica(&spec, Replication::default(), now_ms)
     }
 
     fn create_in(&self, partition: &TopicPartition, dir: LogDir) -> Result<Arc<Log>, LogError> {
         let spec = LogSpec { partition: partition.clone(), topic_id: TOPIC, config: Arc::default(), dir };
-        self.get_or_create(&spec, NOW_MS)
+        self.open_replica(&spec, Replication::default(), NOW_MS)
     }
 
     fn get(&self, partition: &TopicPartition) -> Option<Arc<Log>> {
@@ -464,15 +465,16 @@ fn a_failed_partition_is_offline_and_the_others_work() {
     drop(logs);
     fixture.disk.fail(Call::Open, "/a/t-1/", 5, 0, usize::MAX);
     let logs = fixture.open();
-    let specs: Vec<LogSpec> = (0..3)
+    let specs: Vec<_> = (0..3)
         .map(|index| LogSpec {
             partition: part("t", index),
             topic_id: TOPIC,
             config: Arc::default(),
             dir: LogDir::Unassigned,
         })
+        .map(|spec| (spec, Replication::default()))
         .collect();
-    let opened = logs.create_all(&specs, NOW_MS);
+    let opened = logs.open_replicas(&specs, NOW_MS);
     assert!(opened[0].is_ok() && opened[2].is_ok());
     let error = opened[1].as_ref().unwrap_err();
     assert!(error.is_storage() && error.to_string().contains("/a/t-1/"), "{error}");

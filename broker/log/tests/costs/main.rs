@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_log::{
     AppendOptions, AppendOrigin, Intervals, Log, LogConfig, LogDir, LogManager, LogSpec, ManagerConfig,
-    ReadRequest, TopicPartition,
+    ReadRequest, Replication, TopicPartition,
 };
 use millrace_protocol::Uuid;
 use millrace_protocol::records::{BatchBuilder, BatchOptions, ProducerState};
@@ -44,7 +44,7 @@ fn open(disk: &CountingDisk, dir: &Path, open_files_max: usize) -> LogManager {
 fn one_log(logs: &LogManager) -> Arc<Log> {
     let (partition, topic_id) = (TopicPartition::new("t", 0), Uuid([1; 16]));
     let spec = LogSpec { partition, topic_id, config: Arc::default(), dir: LogDir::New };
-    logs.get_or_create(&spec, NOW_MS).unwrap()
+    logs.open_replicas(&[(spec, Replication::default())], NOW_MS).remove(0).unwrap()
 }
 
 fn batch(records: usize, producer: Option<ProducerState>) -> Bytes {
@@ -100,18 +100,19 @@ fn reads_at_the_end_of_the_log_need_no_disk_access() {
 }
 
 /// Creates a thousand partitions with records of an idempotent producer.
-fn thousand(disk: &CountingDisk, dir: &Path) -> Vec<LogSpec> {
+fn thousand(disk: &CountingDisk, dir: &Path) -> Vec<(LogSpec, Replication)> {
     let config = Arc::new(LogConfig::default());
-    let spec: Vec<LogSpec> = (0..1000)
+    let spec: Vec<_> = (0..1000)
         .map(|index| LogSpec {
             partition: TopicPartition::new("a-topic-with-a-name", index),
             topic_id: Uuid([1; 16]),
             config: Arc::clone(&config),
             dir: LogDir::Unassigned,
         })
+        .map(|spec| (spec, Replication::default()))
         .collect();
     let logs = open(disk, dir, 100);
-    for log in logs.create_all(&spec, NOW_MS) {
+    for log in logs.open_replicas(&spec, NOW_MS) {
         let log = log.unwrap();
         for base_sequence in 0..7 {
             let producer = ProducerState { id: 1, epoch: 0, base_sequence };
@@ -130,7 +131,7 @@ fn idle_partitions_use_little_memory() {
     let logs = open(&disk, dir.path(), 100);
     disk.take_calls();
     let mut opened = Vec::new();
-    let cost = measure(|| opened = logs.create_all(&spec, NOW_MS));
+    let cost = measure(|| opened = logs.open_replicas(&spec, NOW_MS));
     let calls = disk.take_calls();
     assert!(opened.iter().all(|log| log.as_ref().unwrap().end_offset() == 7));
     eprintln!("{} bytes and {} calls for each partition", cost.kept_bytes / 1000, calls.len() / 1000);
@@ -163,7 +164,7 @@ fn recovery_writes_only_changed_files() {
     for _ in 0..3 {
         let logs = open(&disk, dir.path(), 100);
         disk.take_calls();
-        let opened = logs.create_all(&spec, NOW_MS);
+        let opened = logs.open_replicas(&spec, NOW_MS);
         assert!(opened.iter().all(|log| log.as_ref().unwrap().end_offset() == 7));
         calls = disk.take_calls();
     }

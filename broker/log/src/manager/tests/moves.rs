@@ -19,7 +19,8 @@ fn t() -> TopicPartition {
 /// Opens the log, which the metadata has in the first directory.
 fn open_log(logs: &LogManager) -> Result<Arc<Log>, LogError> {
     let dir = logs.dir_id(Path::new("/a")).map_or(LogDir::Id(Uuid([9; 16])), LogDir::Id);
-    logs.get_or_create(&LogSpec { partition: t(), topic_id: TOPIC, config: settings(), dir }, NOW_MS)
+    let spec = LogSpec { partition: t(), topic_id: TOPIC, config: settings(), dir };
+    logs.open_replica(&spec, Replication::default(), NOW_MS)
 }
 
 fn append(log: &Log) -> Result<(), LogError> {
