@@ -1,5 +1,5 @@
-//! Elections: ElectLeaders (KIP-460), and the elections that the controller starts itself, for partitions whose preferred
-//! leader is available again and for those without a leader (`ReplicationControlManager`).
+//! Elections: ElectLeaders (KIP-460), and the elections that the controller starts itself for partitions whose preferred
+//! leader is available again (`ReplicationControlManager`).
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::partition_change::{Election, PartitionChange, can_lead};
 use super::recovery::{ReplicaLog, longest_log};
 use super::{ApiError, ControllerSettings, Decision};
-use crate::image::{ClusterImage, NO_LEADER, PartitionImage, TopicImage};
+use crate::image::{ClusterImage, NO_LEADER, PartitionImage};
 
 /// Values of `ElectLeadersRequest::election_type` (Kafka's `ElectionType`).
 const PREFERRED: i8 = 0;
@@ -118,39 +118,17 @@ pub fn leader_balance_interval(image: &ClusterImage, settings: &ControllerSettin
 /// replica is in sync. `None` if there are no such partitions.
 #[must_use]
 pub fn preferred_elections(image: &ClusterImage, partitions_max: usize) -> Option<ElectLeadersRequest> {
-    election_request(image, PREFERRED, partitions_max, |_, partition| {
+    let needs_election = |partition: &PartitionImage| {
         let preferred = partition.replicas.first().copied().unwrap_or(NO_LEADER);
         partition.leader != preferred
             && partition.isr.contains(&preferred)
             && can_lead(image, partition, preferred)
-    })
-}
+    };
 
-/// A request for unclean elections in up to `partitions_max` partitions that have no leader and whose topic allows such
-/// elections. `None` if there are no such partitions.
-#[must_use]
-pub fn unclean_elections(
-    image: &ClusterImage,
-    settings: &ControllerSettings<'_>,
-    partitions_max: usize,
-) -> Option<ElectLeadersRequest> {
-    election_request(image, UNCLEAN, partitions_max, |topic, partition| {
-        partition.leader == NO_LEADER
-            && partition.replicas.iter().any(|id| can_lead(image, partition, *id))
-            && settings.allows_unclean_election(image, &topic.name)
-    })
-}
-
-fn election_request(
-    image: &ClusterImage,
-    election_type: i8,
-    partitions_max: usize,
-    needs_election: impl Fn(&TopicImage, &PartitionImage) -> bool,
-) -> Option<ElectLeadersRequest> {
     let mut topics: Vec<TopicPartitions> = Vec::new();
     let mut count = 0;
     for topic in image.topics.iter() {
-        let found = topic.partitions.iter().filter(|(_, partition)| needs_election(topic, partition));
+        let found = topic.partitions.iter().filter(|(_, partition)| needs_election(partition));
         let partitions: Vec<i32> = found.map(|(index, _)| *index).take(partitions_max - count).collect();
         if partitions.is_empty() {
             continue;
@@ -162,7 +140,7 @@ fn election_request(
         }
     }
     (count > 0).then(|| ElectLeadersRequest {
-        election_type,
+        election_type: PREFERRED,
         topic_partitions: Some(topics),
         ..ElectLeadersRequest::default()
     })

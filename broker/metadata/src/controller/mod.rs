@@ -87,9 +87,7 @@ pub use self::counters::{SKIPPED_EPOCHS, skip_counters};
 pub use self::create_partitions::create_partitions;
 pub use self::create_topics::create_topics;
 pub use self::delete_topics::delete_topics;
-pub use self::elections::{
-    elect_leaders, elect_longest_logs, leader_balance_interval, preferred_elections, unclean_elections,
-};
+pub use self::elections::{elect_leaders, elect_longest_logs, leader_balance_interval, preferred_elections};
 pub use self::features::{QuorumFeatures, update_features};
 pub use self::liveness::{
     begin_shutdown, broker_heartbeat, fence_broker, fence_others, take_dirs_offline, unregister_broker,

@@ -2,7 +2,7 @@
 
 use millrace_metadata::controller::{
     alter_partition, alter_partition_reassignments, elect_leaders, fence_broker,
-    list_partition_reassignments, preferred_elections, unclean_elections, unregister_broker,
+    list_partition_reassignments, needs_recovery, preferred_elections, unregister_broker,
 };
 use millrace_metadata::image::{NO_LEADER, PartitionImage};
 use millrace_protocol::messages::alter_partition::{
@@ -209,10 +209,10 @@ fn a_replica_that_is_not_in_sync_leads_only_where_it_is_allowed() {
         image = fence(&image, 1);
         let before = partition(&image);
         assert_eq!((before.leader, &*before.isr), (NO_LEADER, &[][..]));
-        let request = with_settings(|settings| unclean_elections(&image, settings, 10));
-        assert_eq!(request.is_some(), is_allowed);
-        // An administrator can always start one.
-        let request = request.unwrap_or(ElectLeadersRequest { election_type: 1, ..Default::default() });
+        let topic = image.topics.by_name("t").expect("exists");
+        assert_eq!(with_settings(|settings| needs_recovery(&image, settings, topic, &before)), is_allowed);
+        // An administrator can always start an unclean election.
+        let request = ElectLeadersRequest { election_type: 1, ..Default::default() };
         image = after(&image, &elect_leaders(&image, &request));
         let elected = partition(&image);
         assert_eq!((elected.leader, &*elected.isr, elected.leader_recovery_state), (2, &[2][..], 1));
