@@ -60,12 +60,7 @@ pub struct Peers {
 
 impl Peers {
     /// `listener` is `inter.broker.listener.name`. A `connector` opens the connections instead of TCP.
-    pub fn new(node_id: i32, listener: String, connector: Option<Arc<dyn Connector>>) -> Self {
-        Self::secured(node_id, listener, connector, PeerSecurity::default())
-    }
-
-    /// As [`Peers::new`], with encryption or logins.
-    pub fn secured(
+    pub fn new(
         node_id: i32,
         listener: String,
         connector: Option<Arc<dyn Connector>>,
@@ -333,7 +328,7 @@ mod tests {
             host: "127.0.0.1".into(),
             port: listener.local_addr().unwrap().port(),
         };
-        let peers = Peers::new(1, "PLAINTEXT".to_owned(), None);
+        let peers = Peers::new(1, "PLAINTEXT".to_owned(), None, PeerSecurity::default());
         let ask = async {
             for _ in 0..20 {
                 let (request, timeout) = (DescribeClusterRequest::default(), Duration::from_secs(1));

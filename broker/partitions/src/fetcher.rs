@@ -214,19 +214,14 @@ impl Fetchers {
         }
     }
 
-    /// Sets the number of fetchers that [`Fetchers::run_sharded`] runs for each leader, from 1 to 32.
+    /// Sets the number of fetchers that [`Fetchers::run`] runs for each leader, from 1 to 32.
     pub fn set_count(&self, count: u32) {
         let count = count.clamp(1, FETCHERS_MAX);
         self.count.send_if_modified(|current| std::mem::replace(current, count) != count);
     }
 
-    /// Copies the partitions that `leader_id` leads with a single fetcher, until the broker stops.
-    pub async fn run(self: Arc<Self>, leader_id: i32) {
-        self.run_shard(Shard { leader_id, index: 0, count: 1 }).await;
-    }
-
     /// Divides the partitions that `leader_id` leads among fetchers that run in `tasks`, until the broker stops.
-    pub async fn run_sharded(self: Arc<Self>, leader_id: i32, tasks: Tasks) {
+    pub async fn run(self: Arc<Self>, leader_id: i32, tasks: Tasks) {
         let mut counts = self.count.subscribe();
         let stop = watch::Sender::new(());
         loop {

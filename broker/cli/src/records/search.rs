@@ -105,7 +105,7 @@ impl<'a> Selector<'a> {
             self.decoder.as_ref().map(|decoder| decoder.alternatives(record)).unwrap_or_default();
         let [keys, values] = decoded.forms([record.key.as_deref(), record.value.as_deref()], &alternatives);
         let headers = payload::header_bytes(&record.headers);
-        let is_match = self.filter.matches_forms(record.timestamp_ms, &keys, &values, &headers);
+        let is_match = self.filter.matches(record.timestamp_ms, &keys, &values, &headers);
         self.has_matched = self.has_matched.max(Some(is_match));
         self.has_skipped_tombstone |= !is_match && record.value.is_none();
         if !is_match && self.warns_of_nan && record.value.as_deref().is_some_and(has_nan) {

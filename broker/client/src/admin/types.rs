@@ -311,12 +311,6 @@ pub struct GroupDetails {
 }
 
 impl GroupDetails {
-    /// The type of the group: `classic`, `consumer` or `share`.
-    #[must_use]
-    pub fn kind(&self) -> &'static str {
-        self.group_kind().name()
-    }
-
     /// The kind of the group.
     #[must_use]
     pub fn group_kind(&self) -> GroupKind {

@@ -147,7 +147,8 @@ mod tests {
 
     fn selects(field: &str) -> bool {
         let filter = Filter { conditions: vec![Condition::field(field).unwrap()], ..Filter::default() };
-        filter.matches(0, None, Some(RECORD.as_bytes()), &std::iter::empty())
+        let keys: [&[u8]; 0] = [];
+        filter.matches(0, &keys, &[RECORD.as_bytes()], &std::iter::empty())
     }
 
     #[test]

@@ -73,20 +73,9 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether a record is selected.
+    /// Whether a record is selected. Its key and its value can have several forms, such as their bytes and their JSON. A
+    /// condition is met if one form meets it, but `!=` only if no form is equal.
     pub fn matches<'a>(
-        &self,
-        timestamp_ms: i64,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        headers: &(impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone),
-    ) -> bool {
-        self.matches_forms(timestamp_ms, key.as_slice(), value.as_slice(), headers)
-    }
-
-    /// As [`Self::matches`], for a key and a value with several forms, such as their bytes and their JSON. A condition is met if
-    /// one form meets it, but `!=` only if no form is equal.
-    pub fn matches_forms<'a>(
         &self,
         timestamp_ms: i64,
         keys: &[impl AsRef<[u8]>],
@@ -274,7 +263,7 @@ mod tests {
         let headers: [(&[u8], Option<&[u8]>); 3] =
             [(b"trace", Some(b"first")), (b"trace", Some(b"a=\xff")), (b"flag", None)];
         let filter = Filter { conditions: vec![condition.unwrap()], ..Filter::default() };
-        filter.matches(0, key, value, &headers.into_iter())
+        filter.matches(0, key.as_slice(), value.as_slice(), &headers.into_iter())
     }
 
     #[test]

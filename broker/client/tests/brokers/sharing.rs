@@ -89,7 +89,7 @@ pub(crate) async fn members_share_a_partition(broker: TestBroker) {
     assert_eq!(deliveries(&acquire(&mut first, 2).await), [(0, 1), (1, 1)]);
     assert_eq!(deliveries(&acquire(&mut second, 3).await), [(2, 1), (3, 1), (4, 1)]);
     let group = admin.describe_share_groups(vec![name.to_owned()]).await.remove(0).1.unwrap();
-    assert_eq!((group.kind(), &*group.description.state), ("share", "Stable"));
+    assert_eq!((group.group_kind().name(), &*group.description.state), ("share", "Stable"));
     let member = group.description.members.iter().find(|it| it.member_id == second.member_id()).unwrap();
     assert_eq!(member.assignment, second.assignment());
     let listed = admin.list_groups(ListGroupsOptions::default()).await.unwrap().groups;

@@ -45,15 +45,9 @@ fn is_millrace<'a>(mut features: impl Iterator<Item = (&'a str, i16)>) -> bool {
 }
 
 impl ClusterImage {
-    /// What the cluster uses although a node of Millrace without an authorizer lacks it.
-    #[must_use]
-    pub fn unsupported(&self) -> Vec<Unsupported> {
-        self.unsupported_on(false)
-    }
-
     /// What the cluster uses although a node of Millrace lacks it.
     #[must_use]
-    pub fn unsupported_on(&self, has_authorizer: bool) -> Vec<Unsupported> {
+    pub fn unsupported(&self, has_authorizer: bool) -> Vec<Unsupported> {
         let features = self.features.iter().filter_map(|(name, &level)| {
             let is_supported = supported_levels(name).is_some_and(|(min, max)| (min..=max).contains(&level));
             (!is_supported).then(|| Unsupported::Feature { name: name.clone(), level })
@@ -96,7 +90,7 @@ mod tests {
     fn remedies(records: &[MetadataRecord]) -> Vec<String> {
         let (image, _) = ClusterImage::new("c").apply(records).unwrap();
         let remedy = |found: &Unsupported| found.to_string().split_once("; ").unwrap().1.to_owned();
-        image.unsupported().iter().map(remedy).collect()
+        image.unsupported(false).iter().map(remedy).collect()
     }
 
     #[test]

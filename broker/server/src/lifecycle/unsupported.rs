@@ -32,7 +32,7 @@ pub(crate) async fn check_cluster(
         }
         let image = metadata.load();
         let reasons: Vec<_> =
-            image.unsupported_on(config.authorizer.is_some()).iter().map(Unsupported::to_string).collect();
+            image.unsupported(config.authorizer.is_some()).iter().map(Unsupported::to_string).collect();
         if !reasons.is_empty() && !is_member(config, quorum, &image) {
             anyhow::bail!("this node cannot join the cluster: {}", reasons.join("; also, "));
         }
@@ -82,7 +82,7 @@ fn is_member(config: &ServerConfig, quorum: &Quorum, image: &ClusterImage) -> bo
 pub(crate) async fn report_unsupported(metadata: MetadataView, has_authorizer: bool) {
     let (mut applied, mut reported) = (metadata.subscribe(), Vec::new());
     loop {
-        let current = metadata.load().unsupported_on(has_authorizer);
+        let current = metadata.load().unsupported(has_authorizer);
         current.iter().filter(|found| !reported.contains(*found)).for_each(|found| error!("{found}"));
         if current.is_empty() && !reported.is_empty() {
             info!("the cluster no longer uses anything that Millrace lacks");

@@ -71,7 +71,7 @@ async fn follow_other_brokers(services: Arc<Services>, tasks: Tasks) {
                 start_cluster_tasks(&services, &tasks);
             }
             if leaders.insert(broker.id) {
-                tasks.spawn(Arc::clone(&services.fetchers).run_sharded(broker.id, tasks.clone()));
+                tasks.spawn(Arc::clone(&services.fetchers).run(broker.id, tasks.clone()));
             }
         }
         if metadata.changed().await.is_err() {

@@ -138,7 +138,7 @@ pub(crate) async fn run_in(
         brokers: secured(&inter_broker_listener, config.sasl.at_brokers.clone()),
         controllers: secured(&settings.cluster.controller_listener, config.sasl.at_controllers.clone()),
     };
-    let peers = Arc::new(Peers::secured(settings.node_id, inter_broker_listener, connector, security));
+    let peers = Arc::new(Peers::new(settings.node_id, inter_broker_listener, connector, security));
     let shares = descriptors::share(open_files_max, settings.log.open_files_max);
     let mut checked = blocking::in_place(|| check_dirs(disk, &settings, shares.log_files))?;
     let quorum = &settings.cluster.quorum;

@@ -226,8 +226,8 @@ impl Fixture {
         let disk = Arc::new(WatchedDisk::new(GatedDisk(Arc::clone(&self.gate)), std::iter::empty()));
         let services = tokio::task::block_in_place(|| {
             let checked = check_dirs(disk, &settings, 100).unwrap();
-            let peers =
-                Arc::new(Peers::new(settings.node_id, settings.cluster.inter_broker_listener.clone(), None));
+            let listener = settings.cluster.inter_broker_listener.clone();
+            let peers = Arc::new(Peers::new(settings.node_id, listener, None, PeerSecurity::default()));
             open_services(
                 checked,
                 &config,

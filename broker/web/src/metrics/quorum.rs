@@ -62,7 +62,7 @@ pub(super) fn write_metrics(
         "How often this node has started with a damaged or incomplete metadata log or vote, since its disk was new.",
         repairs,
     );
-    let unsupported = image.unsupported_on(has_authorizer);
+    let unsupported = image.unsupported(has_authorizer);
     let acls = usize::from(unsupported.contains(&Unsupported::Acls));
     exposition.start_gauge(
         "millrace_unsupported_metadata",

@@ -71,19 +71,11 @@ impl HttpClient {
         [basic.then_some("Basic realm=\"Millrace\""), bearer.then_some("Bearer")].into_iter().flatten()
     }
 
-    /// The sender of a request with this `Authorization` header. A listener without SASL ignores the header.
+    /// The sender of a request with this `Authorization` header. A listener without SASL ignores the header. A login with a
+    /// password of the cluster also has a token, which is cancelled when that password is revoked. The request must end then.
     ///
     /// # Errors
     /// The listener has SASL, and the header has no valid login.
-    pub async fn identify(&self, authorization: Option<&[u8]>) -> Result<Identity, LoginError> {
-        Ok(self.log_in(authorization).await?.0)
-    }
-
-    /// As [`HttpClient::identify`]. A login with a password of the cluster also has a token, which is cancelled when that password
-    /// is revoked. The request must end then.
-    ///
-    /// # Errors
-    /// As [`HttpClient::identify`].
     pub async fn log_in(
         &self,
         authorization: Option<&[u8]>,

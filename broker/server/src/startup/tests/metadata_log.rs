@@ -77,8 +77,8 @@ async fn the_only_controller_waits_for_space_on_a_full_disk() {
         let settings = Arc::clone(&config.load());
         let sockets = bind_all(&settings).await.unwrap();
         let checked = check_dirs(Arc::new(disk.for_process()), &settings, 100).unwrap();
-        let peers =
-            Arc::new(Peers::new(settings.node_id, settings.cluster.inter_broker_listener.clone(), None));
+        let listener = settings.cluster.inter_broker_listener.clone();
+        let peers = Arc::new(Peers::new(settings.node_id, listener, None, PeerSecurity::default()));
         open_services(
             checked,
             &config,

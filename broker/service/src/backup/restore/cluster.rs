@@ -103,7 +103,7 @@ impl Restorer {
             "this cluster has the id {cluster_id} of the one in the backup, whose nodes could join it; empty the data \
              directories, and remove or change --cluster-id or the variable CLUSTER_ID"
         );
-        match old.unsupported_on(config.authorizer.is_some()).first() {
+        match old.unsupported(config.authorizer.is_some()).first() {
             None => {}
             Some(Unsupported::Feature { name, level }) => {
                 bail!("the backup has {name}={level}, which needs a newer Millrace")

@@ -391,7 +391,7 @@ fn matches(
     let is_match = {
         let alternatives = decoder.alternatives(record);
         let [keys, values] = decoded.forms([record.key, record.value], &alternatives);
-        filter.matches_forms(record.timestamp_ms, &keys, &values, &record.headers())
+        filter.matches(record.timestamp_ms, &keys, &values, &record.headers())
     };
     Ok(is_match.then_some(decoded))
 }
