@@ -228,18 +228,4 @@ impl Decoded {
             texts.chain(bytes[part].map(Cow::Borrowed)).collect()
         })
     }
-
-    /// Whether `matches` accepts the record's key and value, each as bytes or as JSON. A key that is a string has no quotes.
-    pub fn is_found(
-        &self,
-        (key, value): (Option<&[u8]>, Option<&[u8]>),
-        matches: impl Fn(Option<&[u8]>, Option<&[u8]>) -> bool,
-    ) -> bool {
-        let [json_key, json_value] = [&self.key, &self.value].map(|part| part.as_ref()?.as_deref().ok());
-        let text = json_key.and_then(|json| serde_json::from_str::<String>(json).ok());
-        let mut keys = text.as_deref().or(json_key).map(|it| Some(it.as_bytes())).into_iter().chain([key]);
-        keys.any(|key| {
-            json_value.is_some_and(|json| matches(key, Some(json.as_bytes()))) || matches(key, value)
-        })
-    }
 }

@@ -208,10 +208,4 @@ impl ImageDelta {
         }
         delta
     }
-
-    /// Whether nothing has changed.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
 }

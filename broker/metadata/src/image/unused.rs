@@ -53,7 +53,7 @@ impl UnusedRecords {
 mod tests {
     use millrace_protocol::messages::metadata_records as r;
 
-    use crate::image::ClusterImage;
+    use crate::image::{ClusterImage, ImageDelta};
 
     #[test]
     fn snapshots_contain_the_records_that_were_not_removed() {
@@ -61,7 +61,7 @@ mod tests {
             |name: &str| r::DelegationTokenRecord { token_id: name.to_owned(), ..Default::default() }.into();
         let removed = r::RemoveDelegationTokenRecord { token_id: "a".to_owned() }.into();
         let (image, delta) = ClusterImage::new("c").apply(&[token("a"), token("b"), removed]).unwrap();
-        assert!(delta.is_empty());
+        assert_eq!(delta, ImageDelta::default());
         assert_eq!(image.snapshot_records().collect::<Vec<_>>(), [token("b")]);
     }
 }

@@ -60,12 +60,6 @@ impl Compression {
             Self::Zstd => "zstd",
         }
     }
-
-    /// The codec with this name (Kafka's `CompressionType.forName`).
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|codec| codec.name() == name)
-    }
 }
 
 impl fmt::Display for Compression {

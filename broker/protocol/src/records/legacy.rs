@@ -12,12 +12,6 @@ use super::{
     NO_TIMESTAMP, RecordRef, RecordsError, TimestampType, compress,
 };
 
-/// The format of the first message or batch, or `None` if `records` is too short.
-#[must_use]
-pub fn magic(records: &[u8]) -> Option<i8> {
-    records.get(MAGIC_OFFSET).map(|&magic| magic as i8)
-}
-
 /// Converts a message set to a batch with offsets from 0. The batch has the codec of the last compressed message. Returns
 /// `None` for an empty set. The size of decompressed messages is subtracted from `budget_bytes`.
 ///

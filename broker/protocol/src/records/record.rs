@@ -229,12 +229,6 @@ impl Records {
         Self { body, position: 0, remaining }
     }
 
-    /// All records, including those already returned.
-    #[must_use]
-    pub fn into_body(self) -> Body {
-        self.body
-    }
-
     fn own(&self, record: &RecordRef<'_>) -> Record {
         let own = |slice: &[u8]| self.body.data.slice_ref(slice);
         Record {

@@ -46,9 +46,6 @@ pub enum DecodeError {
     /// There are bytes after the message.
     #[error("{0} bytes left after the message")]
     TrailingBytes(usize),
-    /// The record type is unknown.
-    #[error("unknown record type {0}")]
-    UnknownRecordType(i32),
 }
 
 /// A message cannot be encoded.

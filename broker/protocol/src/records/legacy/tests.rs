@@ -153,7 +153,7 @@ fn batch_at(base_offset: i64, compression: Compression) -> Bytes {
 fn batches_round_trip() {
     for codec in [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4] {
         let set = from_batches(batch_at(40, codec), 1, 0, &mut budget(1 << 20)).unwrap();
-        assert_eq!(magic(&set), Some(1));
+        assert_eq!(set[MAGIC_OFFSET], 1);
         assert_eq!(plain(&converted(&set)), some_records(), "{codec}");
         let old = from_batches(batch_at(40, codec), 0, 0, &mut budget(1 << 20)).unwrap();
         assert_eq!(plain(&converted(&old)).len(), 3, "{codec} v0");

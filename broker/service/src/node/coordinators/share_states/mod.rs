@@ -28,9 +28,6 @@ use millrace_protocol::messages::read_share_group_state::{
 use millrace_protocol::messages::read_share_group_state_summary::{
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
 };
-use millrace_protocol::messages::write_share_group_state::{
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
-};
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::Instant;
 use tracing::warn;
@@ -116,11 +113,6 @@ impl ShareStates {
 
     /// Reads states. A leader epoch other than -1 fences earlier leaders. `INVALID_REQUEST` means that there is no state.
     pub async fn read(&self, request: ReadShareGroupStateRequest) -> ReadShareGroupStateResponse {
-        self.call(request).await
-    }
-
-    /// Adds changes. Each offset keeps its highest delivery count, and with that count its highest state.
-    pub async fn write(&self, request: WriteShareGroupStateRequest) -> WriteShareGroupStateResponse {
         self.call(request).await
     }
 
