@@ -25,6 +25,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use millrace_log::disk::OsDisk;
 use millrace_runtime::Tasks;
+// For `millrace-web`, which does not depend on the storage.
+pub use millrace_storage::owner::Note;
 use millrace_storage::{Store, StoreConfig};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -33,7 +35,7 @@ use self::deletions::Deletions;
 use self::lease::Lease;
 use self::origin::OriginFile;
 pub use self::restore::{Restorer, is_restore};
-pub use self::status::{BackupState, BackupStatus, Note};
+pub use self::status::{BackupState, BackupStatus};
 use self::uploads::Uploads;
 use crate::config::ObjectStorageConfig;
 use crate::service::Service;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use millrace_protocol::Uuid;
 use millrace_storage::cluster::Cluster;
-pub use millrace_storage::owner::Note;
 use millrace_storage::tail::UPLOAD_MAX;
 use millrace_storage::{RequestCount, Store};
 use parking_lot::Mutex;
