@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use millrace_metadata::MetadataRecord;
 use millrace_metadata::image::{ClusterImage, DIRECTORY_UNASSIGNED, ResourceType, TopicImage};
 use millrace_protocol::Uuid;
@@ -97,18 +97,6 @@ impl Tail {
                 .values()
                 .all(|broker| broker.fenced || image.has_millrace_broker(broker.id)),
         }
-    }
-
-    /// The deleted topics of the backup in `store`, oldest first.
-    ///
-    /// # Errors
-    /// Those of [`Store::read`].
-    pub async fn list(store: &Store) -> Result<Vec<Self>, StoreError> {
-        let reads: Vec<_> = Self::ids(store).await?.into_iter().map(|id| Self::read(store, id)).collect();
-        let tails: Vec<_> = stream::iter(reads).buffered(REQUESTS_MAX).try_collect().await?;
-        let mut tails: Vec<_> = tails.into_iter().flatten().collect();
-        tails.sort_by_key(|tail| tail.time_ms);
-        Ok(tails)
     }
 
     pub(crate) async fn ids(store: &Store) -> Result<Vec<Uuid>, StoreError> {

@@ -11,7 +11,8 @@ async fn uploaded(backup: &Backup, tail: &Tail, index: i32) -> Vec<Batch> {
 
 async fn await_tail(backup: &Backup) -> Tail {
     within(UPLOAD_MAX, async || {
-        let tail = Tail::list(&backup.store).await.unwrap().pop().ok_or("no tail")?;
+        let topics = backup.stored_topics().await.map_err(|error| error.to_string())?;
+        let tail = topics.into_iter().rev().find_map(|topic| topic.tail).ok_or("no tail")?;
         match tail.state(&backup.store).await.unwrap() {
             TailState::Complete => Ok(tail),
             TailState::Incomplete(reason) => Err(reason),
