@@ -29,7 +29,7 @@ operator:
   #   kubectl apply --server-side --force-conflicts -f charts/millrace/crds
   installCrds: null
   autoscaling:
-    # Permission to scale Deployments, StatefulSets and Argo Rollouts, for ConsumerGroups with spec.autoscaling.
+    # Permission to watch and scale Deployments, StatefulSets and Argo Rollouts, for ConsumerGroups with spec.autoscaling.
     enabled: true
   # Seconds for which a broker must be ready before another one restarts or is evicted. It must be longer than DNS caches keep
   # the address of a pod, which is 30 seconds on GKE and AKS, or writes wait for them. 0 turns the pause off.

@@ -346,6 +346,7 @@ pub struct ConsumerGroupStatus {
     /// AutoscalingBlocked: exists while the replicas stay as they are, because a rebalance could skip records.
     /// ScalingLimited: exists while the group misses autoscaling.targetSeconds or is about to, and more replicas
     /// will not come or not help; it names the limit.
+    /// TargetPolled: exists while the operator may not watch the scaled workload or its pods.
     /// Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages
     /// the resource. RecordsAtRisk: exists while retention is about to
     /// delete unread records, or a commit is beyond the end of its partition.

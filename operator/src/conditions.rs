@@ -48,6 +48,7 @@ pub(crate) const RECORDS_HELD: &str = "RecordsHeld";
 pub(crate) const AUTOSCALING_BLOCKED: &str = "AutoscalingBlocked";
 pub(crate) const GROWTH_PLANNED: &str = "GrowthPlanned";
 pub(crate) const SCALING_LIMITED: &str = "ScalingLimited";
+pub(crate) const TARGET_POLLED: &str = "TargetPolled";
 pub(crate) const KEY_ORDER_KEPT: &str = "KeyOrderKept";
 pub(crate) const MIRRORING: &str = "Mirroring";
 pub(crate) const MOVED: &str = "Moved";

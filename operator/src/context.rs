@@ -6,6 +6,7 @@ use kube::Client;
 
 use crate::api::events::EventPublisher;
 use crate::certificates::ClusterCertificates;
+use crate::consumer_group::workloads::Workloads;
 use crate::index::ResourceIndex;
 use crate::metrics::Metrics;
 use crate::monitors::ClusterMonitors;
@@ -23,6 +24,7 @@ pub(crate) struct Context {
     pub metrics: Metrics,
     pub namespace_owners: NamespaceOwners,
     pub topic_creators: TopicCreators,
+    pub workloads: Workloads,
     /// The namespaces to watch; empty for all.
     pub namespaces: Vec<String>,
 }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::crds;
 use crate::api::events::EventPublisher;
 use crate::broker_cluster::reconcile::{BrokerClusterController, RESTART_PAUSE};
+use crate::consumer_group::workloads::Workloads;
 use crate::context::Context;
 use crate::controller::{Controller, Running, start};
 use crate::entity::EntityController;
@@ -80,6 +81,7 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     let context = Arc::new(Context {
         client: client.clone(),
         monitors: ClusterMonitors::new(Arc::clone(&index)),
+        workloads: Workloads::new(client.clone(), Arc::clone(&index), &args.watch_namespaces),
         index,
         certificates: Default::default(),
         objects: Default::default(),

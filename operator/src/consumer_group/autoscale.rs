@@ -51,7 +51,6 @@ pub(crate) struct Recommendations {
     pub(super) is_held: bool,
     /// How the last reconcile left the workload; `None` if that is uncertain.
     pub(super) applied: Option<Size>,
-    pub(super) pods: Option<Pods>,
 }
 
 /// The state that is used only with `targetSeconds`.
@@ -161,7 +160,6 @@ impl Recommendations {
         }
 
         per_pod.sample(group, pods.running, now);
-        self.pods = Some(pods.clone());
     }
 
     /// Measures a group without `targetSeconds` while it is behind, because `lagPerPartition` needs evidence.

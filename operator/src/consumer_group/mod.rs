@@ -1,5 +1,5 @@
-//! Consumer groups and share groups: observe, validate, set configs and offsets, plan, scale, report. `reconcile`
-//! and `scale` need Kubernetes; `crate::apply` uses the rest.
+//! Consumer groups and share groups: observe, validate, set configs and offsets, plan, scale, report. `reconcile`,
+//! `scale` and `workloads` need Kubernetes; `crate::apply` uses the rest.
 
 pub(crate) mod autoscale;
 mod busy_workers;
@@ -19,5 +19,6 @@ pub(crate) mod status;
 pub(crate) mod validate;
 mod verdict;
 pub(crate) mod warnings;
+pub(crate) mod workloads;
 
 pub(crate) use validate::ValidatedGroup;

@@ -19,7 +19,7 @@ use super::status::{StatusInput, status};
 use super::{ValidatedGroup, mirror, verdict, warnings};
 use crate::api::events::Event;
 use crate::conditions::{
-    AUTOSCALING_BLOCKED, SCALING_LIMITED, STALLED, find_warning, is_true, set_conditions,
+    AUTOSCALING_BLOCKED, SCALING_LIMITED, STALLED, TARGET_POLLED, find_warning, is_true, set_conditions,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::kafka::groups::GroupObservation;
@@ -84,6 +84,8 @@ pub(super) struct Observed<'a> {
     pub(super) target: Target,
     /// Only with `targetSeconds`.
     pub(super) pods: Option<Pods>,
+    /// Why the API server forbids a watch of the workload or its pods.
+    pub(super) watch_refusal: Option<String>,
     pub(super) is_lag_constant: bool,
     pub(super) has_refused_consumer: Option<bool>,
     /// The member that has [`Self::stalled_partition`].
@@ -111,6 +113,7 @@ impl<'a> Observed<'a> {
             problem: None,
             target: Target::None,
             pods: None,
+            watch_refusal: None,
             is_lag_constant: false,
             has_refused_consumer: None,
             stalled_client: None,
@@ -207,6 +210,7 @@ pub(super) fn report(
     let mut conditions = Vec::from_iter(observed.start.clone());
     conditions.extend(autoscaling_blocked(observed, memory.as_ref()));
     conditions.extend(scaling_limited(observed, memory.as_ref()));
+    conditions.extend(target_polled(observed));
     conditions.extend(verdict::keeping_up(before, observed.judgement));
     conditions.extend(warnings::conditions(observed, status.stalled_partition.as_ref(), now));
     status.conditions.extend(set_conditions(&before.conditions, conditions, input.generation, now.time));
@@ -241,6 +245,15 @@ fn scaling_limited(observed: &Observed<'_>, memory: Option<&Recommendations>) ->
     let is_scaled = observed.has_target() && matches!(observed.target, Target::Found(_) | Target::Unknown);
     let limit = memory?.limit().filter(|_| is_scaled)?;
     Some(is_true(SCALING_LIMITED, limit.reason, &limit.message))
+}
+
+fn target_polled(observed: &Observed<'_>) -> Option<Condition> {
+    let refusal = observed.watch_refusal.as_ref().filter(|_| matches!(observed.target, Target::Found(_)))?;
+    let message = format!(
+        "autoscaling works, but reads the workload every {} seconds; grant the operator list and watch: {refusal}",
+        AUTOSCALING_PERIOD.as_secs()
+    );
+    Some(is_true(TARGET_POLLED, "WatchForbidden", message))
 }
 
 /// The monitor reports only changes. It does not report a constant lag, which autoscaling needs as well, a partition that

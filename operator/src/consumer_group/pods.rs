@@ -1,7 +1,6 @@
 //! Reads the pods of a group's workload, because the scale subresource shows neither their template nor whether they run.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
@@ -10,37 +9,18 @@ use millrace_crds::ScaleTargetKind;
 
 use super::scale::{Size, Workload};
 
-/// How often pods are listed while some start or stop, which need not change their workload.
-const UNSETTLED_PERIOD: Duration = Duration::from_secs(15);
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Pods {
     /// The hash of the template, if all running pods have the same.
     pub(super) template: Option<String>,
     /// Including pods that are being deleted, because their members may not have left yet.
     pub(super) running: i32,
-    /// The resource version of the workload before the pods were listed.
-    pub(super) version: Option<String>,
-    /// When to list the pods again although the workload has not changed.
-    pub(super) expires_at: Option<Instant>,
 }
 
-/// Returns `known` while it is current, so that a settled group causes no list request.
-pub(super) async fn observe(
-    client: &Client,
-    workload: &Workload,
-    size: &Size,
-    known: Option<Pods>,
-) -> Option<Pods> {
-    let now = Instant::now();
-    let is_current = |pods: &Pods| pods.version == size.version && pods.expires_at.is_none_or(|at| now < at);
-    if let Some(known) = known.filter(is_current) {
-        return Some(known);
-    }
-
+pub(super) async fn observe(client: &Client, workload: &Workload, size: &Size) -> Option<Pods> {
     let params = ListParams::default().labels(size.selector.as_ref()?).fields("status.phase=Running");
     match Api::<Pod>::namespaced(client.clone(), &workload.namespace).list(&params).await {
-        Ok(list) => Some(summarize(&list.items, workload, size, now)),
+        Ok(list) => Some(summarize(&list.items, workload)),
         Err(error) => {
             tracing::warn!(namespace = workload.namespace, %workload, %error, "cannot list the pods, so autoscaling does not notice a new version");
             None
@@ -63,18 +43,22 @@ fn template_of<'a>(pod: &'a Pod, workload: &Workload) -> Option<&'a String> {
     pod.owner_references().iter().any(|reference| reference.name == owner).then_some(hash)
 }
 
-fn summarize(pods: &[Pod], workload: &Workload, size: &Size, now: Instant) -> Pods {
-    let own = Vec::from_iter(pods.iter().filter_map(|pod| Some((pod, template_of(pod, workload)?))));
+/// The workloads that a pod with this owner can belong to.
+pub(super) fn workloads_of(owner: &str) -> [(ScaleTargetKind, &str); 3] {
+    let parent = owner.rsplit_once('-').map_or(owner, |(parent, _hash)| parent);
+    [
+        (ScaleTargetKind::StatefulSet, owner),
+        (ScaleTargetKind::Deployment, parent),
+        (ScaleTargetKind::Rollout, parent),
+    ]
+}
 
-    let templates = BTreeSet::from_iter(own.iter().map(|(_, hash)| *hash));
-    let running = crate::kafka::topics::count(own.len());
-    let is_settled =
-        running == size.replicas && own.iter().all(|(pod, _)| pod.metadata.deletion_timestamp.is_none());
+fn summarize(pods: &[Pod], workload: &Workload) -> Pods {
+    let hashes = Vec::from_iter(pods.iter().filter_map(|pod| template_of(pod, workload)));
+    let templates = BTreeSet::from_iter(hashes.iter().copied());
     Pods {
         template: templates.first().filter(|_| templates.len() == 1).map(|hash| (*hash).clone()),
-        running,
-        version: size.version.clone(),
-        expires_at: (!is_settled).then_some(now + UNSETTLED_PERIOD),
+        running: crate::kafka::topics::count(hashes.len()),
     }
 }
 
@@ -101,7 +85,7 @@ mod tests {
             pod("rollouts-pod-template-hash", "c", "app-c"),
         ];
         let templates = [ScaleTargetKind::Deployment, ScaleTargetKind::StatefulSet, ScaleTargetKind::Rollout]
-            .map(|kind| summarize(&pods, &app(kind), &Size::default(), Instant::now()).template.unwrap());
+            .map(|kind| summarize(&pods, &app(kind)).template.unwrap());
         assert_eq!(templates, ["a", "app-b", "c"]);
     }
 
@@ -110,13 +94,11 @@ mod tests {
         let summary = |owners: &[&str]| {
             let pods =
                 owners.iter().map(|owner| pod("pod-template-hash", owner.rsplit('-').next().unwrap(), owner));
-            let size = Size { replicas: 2, ..Size::default() };
-            let pods =
-                summarize(&Vec::from_iter(pods), &app(ScaleTargetKind::Deployment), &size, Instant::now());
-            (pods.template, pods.running, pods.expires_at.is_some())
+            let pods = summarize(&Vec::from_iter(pods), &app(ScaleTargetKind::Deployment));
+            (pods.template, pods.running)
         };
-        assert_eq!(summary(&["app-old", "app-old", "app-new"]), (None, 3, true));
-        assert_eq!(summary(&["app-new", "app-new", "app-canary-other"]), (Some("new".into()), 2, false));
-        assert_eq!(summary(&[]), (None, 0, true));
+        assert_eq!(summary(&["app-old", "app-old", "app-new"]), (None, 3));
+        assert_eq!(summary(&["app-new", "app-new", "app-canary-other"]), (Some("new".into()), 2));
+        assert_eq!(summary(&[]), (None, 0));
     }
 }

@@ -18,14 +18,14 @@ use super::autoscale::Recommendations;
 use super::plan::{self, Now, Observed, Outcome, Report, Target};
 use super::queue::{self, QueueContext, QueueOutcome};
 use super::reset::{self, ResetState};
-use super::scale::{Workload, set_replicas, size};
+use super::scale::{Workload, set_replicas};
 use super::start::{self, START_UNKNOWN};
 use super::status::unmanageable;
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, validate};
-use super::{busy_workers, config, initialize, mirror, pods, verdict, warnings};
+use super::{busy_workers, config, initialize, mirror, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
-use crate::conditions::{MOVED, SCALING_LIMITED, START_KNOWN, has, is_false};
+use crate::conditions::{MOVED, SCALING_LIMITED, START_KNOWN, TARGET_POLLED, has, is_false};
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::configs::{ConfigChange, operation};
@@ -194,7 +194,9 @@ impl EntityResource for ConsumerGroup {
 
     fn expire(status: &mut ConsumerGroupStatus) {
         verdict::expire(status);
-        status.conditions.retain(|condition| condition.type_ != SCALING_LIMITED);
+        status
+            .conditions
+            .retain(|condition| ![SCALING_LIMITED, TARGET_POLLED].contains(&condition.type_.as_str()));
     }
 
     fn forget(monitor: &ClusterMonitor, name: &str) {
@@ -461,17 +463,31 @@ impl EntityReconciler<'_, ConsumerGroup> {
         result
     }
 
-    async fn observe_target(&self, workload: &Workload) -> Result<Target, ReconcileError> {
+    /// Adds the workload and its pods to the observation. Returns the error if its size is unknown.
+    async fn observe_target(
+        &self,
+        workload: &Workload,
+        observed: &mut Observed<'_>,
+    ) -> Option<ReconcileError> {
         let owner = self.context.index.scale_targets.owner(workload, |_| true);
         if let Some(owner) = owner.filter(|owner| *owner != self.key) {
-            return Ok(Target::Taken(owner.name));
+            observed.target = Target::Taken(owner.name);
+            return None;
         }
 
-        match size(&self.context.client, workload).await {
-            Ok(found) => Ok(Target::Found(found)),
-            Err(ReconcileError::Rejected(problem)) => Ok(Target::Rejected(problem)),
-            Err(error) => Err(error),
-        }
+        let (client, with_pods) = (&self.context.client, observed.has_target());
+        let (snapshot, refusal) = self.context.workloads.snapshot(workload, with_pods);
+        let (target, failure) = match snapshot.size(client, workload).await {
+            Ok(size) => (Target::Found(size), None),
+            Err(ReconcileError::Rejected(problem)) => (Target::Rejected(problem), None),
+            Err(error) => (Target::Unknown, Some(error)),
+        };
+        observed.pods = match &target {
+            Target::Found(size) if with_pods => snapshot.pods(client, workload, size).await,
+            _ => None,
+        };
+        (observed.target, observed.watch_refusal) = (target, refusal);
+        failure
     }
 
     /// Completes the observation, and scales the workload as planned. An error does not prevent the report.
@@ -488,13 +504,12 @@ impl EntityReconciler<'_, ConsumerGroup> {
             observed.stalled_client = warnings::client_of(monitor, id, &stalled).await;
         }
         if let Some(workload) = &workload {
-            match self.observe_target(workload).await {
-                Ok(target) => observed.target = target,
-                Err(error) => (observed.target, failure) = (Target::Unknown, Some(error)),
-            }
-            if let (Target::Found(size), true) = (&observed.target, observed.has_target()) {
-                let known = self.with_memory(|memory| memory.as_ref()?.pods.clone());
-                observed.pods = pods::observe(client, workload, size, known).await;
+            failure = self.observe_target(workload, &mut observed).await;
+            // A watch can lag, so only a new reading may change the replicas.
+            let mut trial = self.with_memory(|memory| memory.clone());
+            if plan::decide(&observed, &mut trial, now).change().is_some() {
+                self.context.workloads.forget(workload);
+                failure = self.observe_target(workload, &mut observed).await;
             }
         }
 
@@ -512,6 +527,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
                     Err(ReconcileError::Rejected(problem)) => outcome = Outcome::Rejected(problem),
                     Err(error) => (outcome, failure) = (Outcome::Unknown, Some(error)),
                 }
+                self.context.workloads.forget(workload);
             }
         }
 

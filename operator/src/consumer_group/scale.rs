@@ -12,6 +12,7 @@ use crate::broker_cluster::names::COMPONENT_LABEL;
 use crate::problem::Problem;
 use crate::resource::FIELD_MANAGER;
 
+pub(super) const SCALE_FORBIDDEN: &str = "ScaleForbidden";
 const SCALE_REJECTED: &str = "ScaleRejected";
 
 /// The object that runs a group's members.
@@ -32,13 +33,16 @@ impl Workload {
     }
 
     fn api(&self, client: &Client) -> Api<DynamicObject> {
-        let kind = match self.kind {
-            ScaleTargetKind::Deployment => GroupVersionKind::gvk("apps", "v1", "Deployment"),
-            ScaleTargetKind::StatefulSet => GroupVersionKind::gvk("apps", "v1", "StatefulSet"),
-            ScaleTargetKind::Rollout => GroupVersionKind::gvk("argoproj.io", "v1alpha1", "Rollout"),
-        };
-        Api::namespaced_with(client.clone(), &self.namespace, &ApiResource::from_gvk(&kind))
+        Api::namespaced_with(client.clone(), &self.namespace, &resource(self.kind))
     }
+}
+
+pub(super) fn resource(kind: ScaleTargetKind) -> ApiResource {
+    ApiResource::from_gvk(&match kind {
+        ScaleTargetKind::Deployment => GroupVersionKind::gvk("apps", "v1", "Deployment"),
+        ScaleTargetKind::StatefulSet => GroupVersionKind::gvk("apps", "v1", "StatefulSet"),
+        ScaleTargetKind::Rollout => GroupVersionKind::gvk("argoproj.io", "v1alpha1", "Rollout"),
+    })
 }
 
 impl fmt::Display for Workload {
@@ -53,8 +57,6 @@ pub(super) struct Size {
     /// Tells the workload from an earlier one with its name.
     pub(super) uid: Option<String>,
     pub(super) replicas: i32,
-    /// The workload's resource version.
-    pub(super) version: Option<String>,
     /// The label selector of its pods.
     pub(super) selector: Option<String>,
 }
@@ -72,7 +74,6 @@ pub(super) async fn size(client: &Client, workload: &Workload) -> Result<Size, R
     Ok(Size {
         uid: scale.metadata.uid,
         replicas: scale.spec.and_then(|spec| spec.replicas).unwrap_or(0),
-        version: scale.metadata.resource_version,
         selector,
     })
 }
@@ -103,7 +104,7 @@ fn scale_error(error: kube::Error, workload: &Workload) -> ReconcileError {
     let problem = match status.code {
         404 => Problem::new("ScaleTargetNotFound", format!("there is no {workload}")),
         403 => Problem::new(
-            "ScaleForbidden",
+            SCALE_FORBIDDEN,
             format!(
                 "the operator cannot scale {workload}: {}; the chart grants the permission if \
                  operator.autoscaling.enabled is true",

@@ -373,7 +373,7 @@ fn permissions_for_disabled_features_are_missing() {
         return;
     };
     let rendered = text(&output);
-    for workloads in ["deployments/scale", "statefulsets/scale", "rollouts/scale"] {
+    for workloads in ["[deployments", "statefulsets/scale", "[rollouts"] {
         assert!(!rendered.contains(workloads), "{rendered}");
     }
     assert!(!rendered.contains("customresourcedefinitions"), "{rendered}");

@@ -26,7 +26,10 @@ NOT_IN_AUDIT_LOG = {
     ("delete", "configmaps."), ("delete", "serviceaccounts."), ("delete", "statefulsets.apps"), ("delete", "poddisruptionbudgets.policy"),
 }
 # These kinds exist only while test_security.py, test_takeover.py and test_scaling.py use them.
-OPTIONAL_KINDS = {"rollouts/scale.argoproj.io", "certificates.cert-manager.io", "tlsroutes.gateway.networking.k8s.io", "kafkas.kafka.strimzi.io"}
+OPTIONAL_KINDS = {
+    "rollouts.argoproj.io", "rollouts/scale.argoproj.io", "certificates.cert-manager.io", "tlsroutes.gateway.networking.k8s.io",
+    "kafkas.kafka.strimzi.io",
+}
 # Permissions for these are restricted to the operator's own objects, except for `create`, `list` and `watch`.
 RESTRICTED = {"leases", "customresourcedefinitions"}
 # With volumes, a listener and autoscaling, so that the operator has every reason to write.

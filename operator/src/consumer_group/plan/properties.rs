@@ -199,11 +199,7 @@ impl Cluster {
         let speed = self.model.consumer.speed;
         let is_rolled_out = self.model.pods.iter().all(|pod| pod.consumer.speed.total_cmp(&speed).is_eq());
         let running = self.model.pods.len().min(self.model.pods_max) / self.per_pod;
-        Pods {
-            template: is_rolled_out.then(|| speed.to_string()),
-            running: running as i32,
-            ..Pods::default()
-        }
+        Pods { template: is_rolled_out.then(|| speed.to_string()), running: running as i32 }
     }
 
     fn poll(&mut self) {

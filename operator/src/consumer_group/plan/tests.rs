@@ -334,6 +334,18 @@ fn the_status_says_why_a_deployment_was_not_scaled() {
 }
 
 #[test]
+fn a_forbidden_watch_is_reported_and_does_not_stop_autoscaling() {
+    let (operator, seen) = (scaled(""), case(1, 500).seen);
+    let mut observed = Observed::new(&operator.resource, &operator.group, &operator.status, &seen);
+    (observed.target, observed.watch_refusal) = (found(1), Some("cannot list deployments".into()));
+    let (mut memory, now) = (None, operator.at(operator.started));
+    let decision = decide(&observed, &mut memory, now);
+    let report = report(&observed, &decision, &Outcome::Done, &mut memory, now);
+    assert_eq!((decision.change(), ready(&report)), (Some(4), "Consuming"));
+    assert!(find(&report.status.conditions, TARGET_POLLED).unwrap().message.ends_with("list deployments"));
+}
+
+#[test]
 fn removing_autoscaling_from_a_stopped_deployment_is_a_warning() {
     let events = |replicas, lag| {
         let mut operator = scaled("");

@@ -100,6 +100,13 @@ rules:
   - apiGroups: [argoproj.io]
     resources: [rollouts/scale]
     verbs: [get, patch]
+  # To notice when a scaled workload changes. The operator requests only the metadata.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [list, watch]
+  - apiGroups: [argoproj.io]
+    resources: [rollouts]
+    verbs: [list, watch]
   # To raise the deletion cost of workers that hold a job.
   - apiGroups: [""]
     resources: [pods]
