@@ -14,10 +14,12 @@ use tokio::time::sleep;
 
 use crate::resource::ObjectKey;
 
-/// The pause after all Secrets were polled.
-const POLL_PERIOD: Duration = Duration::from_secs(10);
-/// The pause between two requests.
-const REQUEST_PERIOD: Duration = Duration::from_millis(50);
+/// How long a round through all Secrets takes. Between these limits, it takes a second for each Secret. The upper limit is how
+/// long a leaked password keeps working after its Secret was deleted.
+const ROUND_MIN: Duration = Duration::from_secs(10);
+const ROUND_MAX: Duration = Duration::from_secs(60);
+/// The shortest pause between two requests.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// The resource versions of Secrets by name; `None` for a missing Secret.
 type Versions = BTreeMap<String, Option<String>>;
@@ -52,13 +54,15 @@ impl PolledSecrets {
     pub(super) fn changes(self, client: Client) -> impl Stream<Item = ObjectKey> + Send + 'static {
         stream::unfold((self, client, Bound::Unbounded), |(polled, client, mut after)| async move {
             loop {
-                let Some((user, versions)) = polled.next(after) else {
+                let next = polled.next(after).or_else(|| polled.next(Bound::Unbounded));
+                let Some((user, versions)) = next else {
                     after = Bound::Unbounded;
-                    sleep(POLL_PERIOD).await;
+                    sleep(ROUND_MIN).await;
                     continue;
                 };
                 after = Bound::Excluded(user.clone());
-                if has_changed(&client, &user, versions).await {
+                let secrets = polled.0.lock().values().map(Versions::len).sum();
+                if has_changed(&client, &user, versions, pause(secrets)).await {
                     polled.forget(&user);
                     return Some((user, (polled, client, after)));
                 }
@@ -75,15 +79,32 @@ impl PolledSecrets {
     }
 }
 
-async fn has_changed(client: &Client, user: &ObjectKey, versions: Versions) -> bool {
+/// The pause after each request if there are this many Secrets.
+fn pause(secrets: usize) -> Duration {
+    let secrets = u32::try_from(secrets).unwrap_or(u32::MAX).max(1);
+    (Duration::from_secs(secrets.into()).clamp(ROUND_MIN, ROUND_MAX) / secrets).max(PAUSE_MIN)
+}
+
+async fn has_changed(client: &Client, user: &ObjectKey, versions: Versions, pause: Duration) -> bool {
     let secrets = Api::<Secret>::namespaced(client.clone(), &user.namespace);
     for (name, known) in versions {
-        sleep(REQUEST_PERIOD).await;
         match secrets.get_metadata_opt(&name).await.map(|found| found?.resource_version()) {
             Ok(version) if version == known => {}
             Ok(_) => return true,
             Err(error) => tracing::warn!(%user, %error, "cannot check Secret {name} for changes"),
         }
+        sleep(pause).await;
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_is_at_most_one_request_per_second_unless_a_round_would_exceed_a_minute() {
+        let pauses_ms = [0, 2, 10, 60, 1000, 5000].map(|secrets| pause(secrets).as_millis());
+        assert_eq!(pauses_ms, [10_000, 5000, 1000, 1000, 60, 50]);
+    }
 }
