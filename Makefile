@@ -260,9 +260,10 @@ bench bench-kube: PGO = $(if $(filter dist,$(PROFILE)),1)
 bench: build ## run the benchmarks, and compare with Apache Kafka and MariaDB
 	MILLRACE_BIN=$${MILLRACE_BIN:-$(BIN)} tests/bin/bench
 
-bench-kube: setup image ## measure three brokers on Kubernetes: with 10,000 partitions, and idle
+bench-kube: setup image ## measure three brokers on Kubernetes, with 10,000 partitions and idle, and the operator with 10,000 Topics
 	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_scale.py
 	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_idle.py
+	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_operator.py
 
 help-all: ## list all targets
 	@$(call list-targets,[a-z-]+,15)
