@@ -1,13 +1,16 @@
 //! The operator's HTTP server: metrics and probes.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::{StreamExt, stream};
 use millrace_crds::ConsumerGroup;
 use millrace_http::LimitedListener;
 use tokio_util::sync::CancellationToken;
@@ -16,6 +19,9 @@ use crate::context::Context;
 use crate::index::KafkaEntity;
 use crate::metrics::Gauges;
 use crate::resource::ManagedResource;
+
+/// Lines of the metrics in one chunk of the response.
+const CHUNK_LINES: usize = 512;
 
 /// `is_ready` is set for an operator that is on standby, and for the leader when it knows all resources.
 pub(crate) async fn serve(
@@ -37,39 +43,41 @@ pub(crate) async fn serve(
 }
 
 async fn metrics(State(context): State<Arc<Context>>) -> Response {
-    match gauges(&context).and_then(|gauges| context.metrics.page(gauges)) {
-        Ok(page) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], page).into_response(),
+    match context.metrics.page(gauges(&context)) {
+        Ok(page) => {
+            let chunks =
+                stream::iter(page).chunks(CHUNK_LINES).map(|lines| Ok::<_, Infallible>(lines.concat()));
+            ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], Body::from_stream(chunks)).into_response()
+        }
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
-fn gauges(context: &Context) -> Result<Gauges, prometheus::Error> {
+fn gauges(context: &Context) -> Gauges {
     let (mut gauges, index) = (Gauges::default(), &context.index);
-    for (kind, key, state) in context.objects.all() {
-        gauges.set_object(kind, &key, &state)?;
-    }
+    context.objects.for_each(|kind, key, state| gauges.set_object(kind, key, state));
     for (cluster, expiries) in context.certificates.expiries() {
-        expiries.iter().try_for_each(|(name, seconds)| gauges.set_expiry(&cluster, name, *seconds))?;
+        expiries.iter().for_each(|(name, seconds)| gauges.set_expiry(&cluster, name, *seconds));
     }
     for (cluster, monitor) in context.monitors.all() {
-        if !gauges.set_cluster(&cluster, &monitor.health())? {
+        if !gauges.set_cluster(&cluster, &monitor.health()) {
             continue;
         }
         let entity = |name: &str| KafkaEntity { cluster: cluster.clone(), name: name.to_owned() };
         for (topic, stats) in monitor.all_topic_stats() {
             if let Some(key) = index.owner(&index.topics, &entity(&topic)) {
-                gauges.set_topic(&key, &cluster.name, &topic, &stats)?;
+                gauges.set_topic(&key, &cluster.name, &topic, &stats);
             }
         }
         for (id, group, records_per_second) in monitor.all_groups() {
             if let Some(key) = index.owner(&index.groups, &entity(&id)) {
                 let state = context.objects.get(ConsumerGroup::KIND, &key);
-                gauges.set_group(&key, &cluster.name, &id, &group, records_per_second, state.is_lagging)?;
+                gauges.set_group(&key, &cluster.name, &id, &group, records_per_second, state.is_lagging);
                 if let Some(scaling) = state.scaling {
-                    gauges.set_scaling(&key, &cluster.name, &id, scaling)?;
+                    gauges.set_scaling(&key, &cluster.name, &id, scaling);
                 }
             }
         }
     }
-    Ok(gauges)
+    gauges
 }

@@ -2,14 +2,13 @@
 //! each request, so that deleted resources leave nothing behind.
 
 use std::collections::BTreeMap;
+use std::iter::once;
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use millrace_crds::{BrokerCluster, ConsumerGroup, Schema, Topic, User};
 use parking_lot::Mutex;
-use prometheus::core::Collector;
-use prometheus::{
-    Encoder, Error, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, TextEncoder,
-};
+use prometheus::{Error, HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, TextEncoder};
 
 use crate::api::error::ReconcileError;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
@@ -77,20 +76,16 @@ impl Metrics {
         ReconcileTimer { metrics: self, kind, number, started: Instant::now() }
     }
 
-    /// All metrics in Prometheus' text format.
-    pub(crate) fn page(&self, mut gauges: Gauges) -> Result<Vec<u8>, Error> {
+    /// All metrics in Prometheus' text format, in pieces that are written when they are needed.
+    pub(crate) fn page(&self, mut gauges: Gauges) -> Result<impl Iterator<Item = String> + use<>, Error> {
         for kind in KINDS {
             let in_progress = self.in_progress.lock();
             let starts: Vec<f64> =
                 in_progress.range((kind, 0)..=(kind, u64::MAX)).map(|(_, start)| *start).collect();
-            gauges.set(RECONCILES_IN_PROGRESS, &[kind], starts.len() as f64)?;
-            gauges.set(OLDEST_RECONCILE, &[kind], starts.first().copied())?;
+            gauges.set(RECONCILES_IN_PROGRESS, &[kind], starts.len() as f64);
+            gauges.set(OLDEST_RECONCILE, &[kind], starts.first().copied());
         }
-        let mut page = Vec::new();
-        let mut series = self.registry.gather();
-        series.extend(gauges.0.values().flat_map(GaugeVec::collect));
-        TextEncoder::new().encode(&series, &mut page)?;
-        Ok(page)
+        Ok(once(TextEncoder::new().encode_to_string(&self.registry.gather())?).chain(gauges.into_lines()))
     }
 }
 
@@ -205,75 +200,66 @@ const USER_CERTIFICATE_EXPIRY: Gauge = (
     &["namespace", "name"],
 );
 
-/// The gauges of one request, by name.
+/// The gauges of one request. The objects of the `prometheus` crate would take more than a kilobyte for each series.
 #[derive(Default)]
-pub(crate) struct Gauges(BTreeMap<&'static str, GaugeVec>);
+pub(crate) struct Gauges {
+    /// The encoded labels and the value of each series.
+    series: BTreeMap<Gauge, Vec<(Arc<str>, f64)>>,
+    /// Successive series of a resource share their labels.
+    last_labels: Arc<str>,
+}
 
 impl Gauges {
     /// Does nothing without a value.
-    fn set(
-        &mut self,
-        (name, help, labels): Gauge,
-        values: &[&str],
-        value: impl Into<Option<f64>>,
-    ) -> Result<(), Error> {
-        if let Some(value) = value.into() {
-            if !self.0.contains_key(name) {
-                self.0.insert(name, GaugeVec::new(Opts::new(name, help), labels)?);
-            }
-            self.0[name].get_metric_with_label_values(values)?.set(value);
+    fn set(&mut self, gauge: Gauge, values: &[&str], value: impl Into<Option<f64>>) {
+        let Some(value) = value.into() else { return };
+        let labels = encode_labels(gauge.2, values);
+        if *self.last_labels != *labels {
+            self.last_labels = labels.into();
         }
-        Ok(())
+        self.series.entry(gauge).or_default().push((Arc::clone(&self.last_labels), value));
     }
 
-    pub(crate) fn set_object(
-        &mut self,
-        kind: &str,
-        key: &ObjectKey,
-        state: &ObjectState,
-    ) -> Result<(), Error> {
+    fn into_lines(self) -> impl Iterator<Item = String> {
+        self.series.into_iter().flat_map(|((name, help, _), series)| {
+            let lines =
+                series.into_iter().map(move |(labels, value)| format!("{name}{{{labels}}} {value}\n"));
+            once(format!("# HELP {name} {help}\n# TYPE {name} gauge\n")).chain(lines)
+        })
+    }
+
+    pub(crate) fn set_object(&mut self, kind: &str, key: &ObjectKey, state: &ObjectState) {
         let labels = [kind, &key.namespace, &key.name];
-        self.set(READY, &labels, state.is_ready.map(f64::from))?;
+        self.set(READY, &labels, state.is_ready.map(f64::from));
         for (condition, reason) in &state.warnings {
-            self.set(WARNING, &[kind, &key.namespace, &key.name, condition, reason], 1.0)?;
+            self.set(WARNING, &[kind, &key.namespace, &key.name, condition, reason], 1.0);
         }
-        self.set(USER_CERTIFICATE_EXPIRY, &labels[1..], state.certificate_expiry)?;
-        self.set(CLAIM_DELETED, &labels[1..], state.has_deleted_claim.then_some(1.0))?;
-        self.set(LAST_SUCCESS, &labels, state.last_success)
+        self.set(USER_CERTIFICATE_EXPIRY, &labels[1..], state.certificate_expiry);
+        self.set(CLAIM_DELETED, &labels[1..], state.has_deleted_claim.then_some(1.0));
+        self.set(LAST_SUCCESS, &labels, state.last_success);
     }
 
     /// Returns whether the metrics of the cluster's topics and groups are up to date.
-    pub(crate) fn set_cluster(&mut self, key: &ObjectKey, health: &Health) -> Result<bool, Error> {
+    pub(crate) fn set_cluster(&mut self, key: &ObjectKey, health: &Health) -> bool {
         let is_reachable = *health == Health::Reachable;
         if *health != Health::Unknown {
-            self.set(REACHABLE, &[&key.namespace, &key.name], f64::from(is_reachable))?;
+            self.set(REACHABLE, &[&key.namespace, &key.name], f64::from(is_reachable));
         }
-        Ok(is_reachable)
+        is_reachable
     }
 
-    pub(crate) fn set_expiry(
-        &mut self,
-        key: &ObjectKey,
-        certificate: &str,
-        seconds: u64,
-    ) -> Result<(), Error> {
-        self.set(CERTIFICATE_EXPIRY, &[&key.namespace, &key.name, certificate], seconds as f64)
+    pub(crate) fn set_expiry(&mut self, key: &ObjectKey, certificate: &str, seconds: u64) {
+        self.set(CERTIFICATE_EXPIRY, &[&key.namespace, &key.name, certificate], seconds as f64);
     }
 
     /// The Topic `key` for `topic` of `cluster`.
-    pub(crate) fn set_topic(
-        &mut self,
-        key: &ObjectKey,
-        cluster: &str,
-        topic: &str,
-        stats: &TopicStats,
-    ) -> Result<(), Error> {
+    pub(crate) fn set_topic(&mut self, key: &ObjectKey, cluster: &str, topic: &str, stats: &TopicStats) {
         let labels = [&key.namespace, &key.name, cluster, topic];
-        self.set(TOPIC_RECORDS_IN, &labels, stats.records_in_per_second)?;
-        self.set(TOPIC_BYTES_IN, &labels, stats.bytes_in_per_second)?;
-        self.set(TOPIC_BYTES_OUT, &labels, stats.bytes_out_per_second)?;
-        self.set(TOPIC_SIZE, &labels, stats.size_bytes.map(|bytes| bytes as f64))?;
-        self.set(TOPIC_LAG, &labels, stats.lag_records.map(|records| records as f64))
+        self.set(TOPIC_RECORDS_IN, &labels, stats.records_in_per_second);
+        self.set(TOPIC_BYTES_IN, &labels, stats.bytes_in_per_second);
+        self.set(TOPIC_BYTES_OUT, &labels, stats.bytes_out_per_second);
+        self.set(TOPIC_SIZE, &labels, stats.size_bytes.map(|bytes| bytes as f64));
+        self.set(TOPIC_LAG, &labels, stats.lag_records.map(|records| records as f64));
     }
 
     /// The ConsumerGroup `key` for `id` of `cluster`.
@@ -285,35 +271,43 @@ impl Gauges {
         group: &GroupObservation,
         records_per_second: Option<f64>,
         is_lagging: Option<bool>,
-    ) -> Result<(), Error> {
+    ) {
         let labels = [&key.namespace, &key.name, cluster, id];
-        self.set(GROUP_MEMBERS, &labels, f64::from(group.members))?;
-        self.set(GROUP_RECORDS, &labels, records_per_second)?;
-        self.set(GROUP_LAG, &labels, group.lag_records().map(|lag| lag as f64))?;
-        self.set(GROUP_LAG_SECONDS, &labels, group.lag_ms(now_ms()).map(|ms| ms as f64 / 1000.0))?;
+        self.set(GROUP_MEMBERS, &labels, f64::from(group.members));
+        self.set(GROUP_RECORDS, &labels, records_per_second);
+        self.set(GROUP_LAG, &labels, group.lag_records().map(|lag| lag as f64));
+        self.set(GROUP_LAG_SECONDS, &labels, group.lag_ms(now_ms()).map(|ms| ms as f64 / 1000.0));
         let dead_letters = group.share.as_ref().and_then(|share| share.dead_letters.as_ref());
         self.set(
             GROUP_DEAD_LETTERS,
             &labels,
             dead_letters.map(|it| f64::from(*it == DeadLetterTopic::Ready)),
-        )?;
-        self.set(GROUP_LAGGING, &labels, is_lagging.map(f64::from))
+        );
+        self.set(GROUP_LAGGING, &labels, is_lagging.map(f64::from));
     }
 
     /// The autoscaling of the ConsumerGroup `key` for `id` of `cluster`.
-    pub(crate) fn set_scaling(
-        &mut self,
-        key: &ObjectKey,
-        cluster: &str,
-        id: &str,
-        scaling: GroupScaling,
-    ) -> Result<(), Error> {
+    pub(crate) fn set_scaling(&mut self, key: &ObjectKey, cluster: &str, id: &str, scaling: GroupScaling) {
         let labels = [&key.namespace, &key.name, cluster, id];
-        self.set(GROUP_DESIRED_REPLICAS, &labels, scaling.desired_replicas.map(f64::from))?;
-        self.set(GROUP_MAX_REPLICAS, &labels, f64::from(scaling.max_replicas))?;
-        self.set(GROUP_TARGET_SECONDS, &labels, scaling.target_seconds.map(f64::from))?;
-        self.set(GROUP_CAPACITY, &labels, scaling.member_capacity)
+        self.set(GROUP_DESIRED_REPLICAS, &labels, scaling.desired_replicas.map(f64::from));
+        self.set(GROUP_MAX_REPLICAS, &labels, f64::from(scaling.max_replicas));
+        self.set(GROUP_TARGET_SECONDS, &labels, scaling.target_seconds.map(f64::from));
+        self.set(GROUP_CAPACITY, &labels, scaling.member_capacity);
     }
+}
+
+/// Sorts the labels by name, as the `prometheus` crate does.
+fn encode_labels(names: &[&str], values: &[&str]) -> String {
+    let mut labels = Vec::from_iter(
+        names.iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escape_label(value))),
+    );
+    labels.sort_unstable();
+    labels.join(",")
+}
+
+/// The value of a label in Prometheus' text format.
+pub(crate) fn escape_label(value: &str) -> String {
+    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 
 pub(crate) fn now_seconds() -> f64 {
@@ -325,7 +319,7 @@ mod tests {
     use super::*;
 
     fn page(metrics: &Metrics, gauges: Gauges) -> String {
-        String::from_utf8(metrics.page(gauges).unwrap()).unwrap()
+        metrics.page(gauges).unwrap().collect()
     }
 
     #[test]
@@ -362,16 +356,12 @@ mod tests {
     #[test]
     fn gauges_without_a_value_are_absent() {
         let (mut gauges, key) = (Gauges::default(), ObjectKey::new("shop", "readers"));
-        assert!(gauges.set_cluster(&ObjectKey::new("shop", "main"), &Health::Reachable).unwrap());
-        assert!(
-            !gauges
-                .set_cluster(&ObjectKey::new("shop", "down"), &Health::Unreachable(String::new()))
-                .unwrap()
-        );
+        assert!(gauges.set_cluster(&ObjectKey::new("shop", "main"), &Health::Reachable));
+        assert!(!gauges.set_cluster(&ObjectKey::new("shop", "down"), &Health::Unreachable(String::new())));
         let group = GroupObservation { members: 2, ..GroupObservation::default() };
-        gauges.set_group(&key, "main", "readers", &group, Some(2.5), None).unwrap();
+        gauges.set_group(&key, "main", "readers", &group, Some(2.5), None);
         let scaling = GroupScaling { desired_replicas: Some(3), max_replicas: 6, ..GroupScaling::default() };
-        gauges.set_scaling(&key, "main", "readers", scaling).unwrap();
+        gauges.set_scaling(&key, "main", "readers", scaling);
         let page = page(&Metrics::new().unwrap(), gauges);
         let labels = "{cluster=\"main\",group=\"readers\",name=\"readers\",namespace=\"shop\"}";
         for line in [
@@ -385,5 +375,10 @@ mod tests {
             assert!(page.contains(&line), "{line} is not in\n{page}");
         }
         assert!(!page.contains("consumer_group_lag") && !page.contains("capacity"), "{page}");
+    }
+
+    #[test]
+    fn labels_are_sorted_and_escaped() {
+        assert_eq!(encode_labels(&["name", "group"], &["a", "\"b\\\n"]), r#"group="\"b\\\n",name="a""#);
     }
 }

@@ -134,9 +134,11 @@ impl ObjectStates {
         self.0.lock().get(&(kind, key.clone())).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn all(&self) -> Vec<(&'static str, ObjectKey, ObjectState)> {
-        let states = self.0.lock();
-        states.iter().map(|((kind, key), state)| (*kind, key.clone(), state.clone())).collect()
+    /// The states are locked meanwhile.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&'static str, &ObjectKey, &ObjectState)) {
+        for ((kind, key), state) in self.0.lock().iter() {
+            visit(kind, key, state);
+        }
     }
 
     pub(crate) fn status_written<K: ManagedResource>(&self, written: &K, status: &K::Status) {

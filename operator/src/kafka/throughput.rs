@@ -11,6 +11,8 @@ use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
+use crate::metrics::escape_label;
+
 const METRICS_PORT: u16 = 9644;
 /// Has only the metrics below and a few others.
 const SUMMARY_PATH: &str = "/metrics?summary";
@@ -111,7 +113,7 @@ impl Sums<'_> {
     fn add(&mut self, line: &str) {
         if let Some(sample) = line.strip_prefix(REFUSED_CONSUMER).and_then(|rest| rest.strip_suffix("} 1")) {
             let is_named = |id: &&String| {
-                let escaped = id.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+                let escaped = escape_label(id);
                 ['{', ','].iter().any(|before| sample.contains(&format!("{before}group=\"{escaped}\"")))
             };
             self.found.refusing_groups.extend(self.groups.iter().filter(is_named).cloned());

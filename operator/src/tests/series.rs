@@ -112,19 +112,19 @@ fn metrics_of_the_operator() -> String {
     let share = Some(ShareSupport { dead_letters: Some(DeadLetterTopic::Ready), ..ShareSupport::default() });
     let group = GroupObservation { positions, share, ..GroupObservation::default() };
     let mut gauges = Gauges::default();
-    gauges.set_object("Topic", &key, &state).unwrap();
-    gauges.set_cluster(&key, &Health::Reachable).unwrap();
-    gauges.set_expiry(&key, "brokers", 1).unwrap();
-    gauges.set_topic(&key, "main", "orders", &topic).unwrap();
-    gauges.set_group(&key, "main", "readers", &group, Some(1.0), Some(true)).unwrap();
+    gauges.set_object("Topic", &key, &state);
+    gauges.set_cluster(&key, &Health::Reachable);
+    gauges.set_expiry(&key, "brokers", 1);
+    gauges.set_topic(&key, "main", "orders", &topic);
+    gauges.set_group(&key, "main", "readers", &group, Some(1.0), Some(true));
     let scaling = GroupScaling {
         desired_replicas: Some(1),
         max_replicas: 0,
         member_capacity: Some(1.0),
         target_seconds: Some(1),
     };
-    gauges.set_scaling(&key, "main", "readers", scaling).unwrap();
-    String::from_utf8(metrics.page(gauges).unwrap()).unwrap()
+    gauges.set_scaling(&key, "main", "readers", scaling);
+    metrics.page(gauges).unwrap().collect()
 }
 
 #[test]
