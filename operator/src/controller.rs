@@ -27,8 +27,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::error::{ReconcileError, has_code, ignore_not_found, is_namespace_terminating};
-use crate::api::watches::{self, Guarded};
-use crate::api::{events, finalizer, namespaced, status};
+use crate::api::stored::{Guarded, Stored};
+use crate::api::{events, finalizer, namespaced, status, watches};
 use crate::conditions::{
     BROKER_ERROR, CLUSTER_NOT_READY, CLUSTER_RESTORING, PAUSED, READY, condition, find, has_new_reason,
     is_false, is_true, merge_conditions, update_conditions,
@@ -37,7 +37,7 @@ use crate::context::Context;
 use crate::index::ReconcileQueue;
 use crate::metrics::now_seconds;
 use crate::namespace_owner::CHECK_PERIOD;
-use crate::objects::ObjectState;
+use crate::objects::{ObjectState, Source};
 use crate::problem::Problem;
 use crate::resource::{FIELD_MANAGER, ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
 
@@ -93,7 +93,7 @@ pub(crate) trait Controller: Sized + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Action, ReconcileError>> + Send;
 
     /// Adds watches of the objects that the controller creates.
-    fn watch_children(&self, runner: Runner<Guarded<Self::Resource>>) -> Runner<Guarded<Self::Resource>> {
+    fn watch_children(&self, runner: Runner<Stored<Self::Resource>>) -> Runner<Stored<Self::Resource>> {
         runner
     }
 }
@@ -124,7 +124,10 @@ pub(crate) fn start<C: Controller>(controller: &Arc<C>, stop: &CancellationToken
     let observer = Arc::clone(controller);
     let watch =
         watches::resources(namespaced(&context.client, &context.namespaces), move |event| match event {
-            Event::Apply(object) => observer.changed(&ObjectKey::of(object), object.0.as_ref().ok()),
+            Event::Apply(object) => {
+                observer.context().objects.received(object, Source::Watch);
+                observer.changed(&ObjectKey::of(object), object.parse().0.as_ref().ok());
+            }
             Event::Delete(object) => forget(&*observer, object),
             _ => {}
         });
@@ -156,19 +159,20 @@ pub(crate) fn start<C: Controller>(controller: &Arc<C>, stop: &CancellationToken
     Running { kind: C::Resource::KIND, unlisted: watch.unlisted, task }
 }
 
-fn forget<C: Controller>(controller: &C, object: &Guarded<C::Resource>) {
+fn forget<C: Controller>(controller: &C, object: &Stored<C::Resource>) {
     let key = ObjectKey::of(object);
     controller.context().objects.forget(C::Resource::KIND, &key);
-    controller.deleted(&key, object.0.as_ref().ok());
+    controller.deleted(&key, object.parse().0.as_ref().ok());
 }
 
 async fn reconcile<C: Controller>(
-    object: Arc<Guarded<C::Resource>>,
+    stored: Arc<Stored<C::Resource>>,
     controller: Arc<C>,
-    store: Store<Guarded<C::Resource>>,
+    store: Store<Stored<C::Resource>>,
 ) -> Result<Action, Infallible> {
-    let (kind, key, context) = (C::Resource::KIND, ObjectKey::of(&*object), controller.context());
+    let (kind, key, context) = (C::Resource::KIND, ObjectKey::of(&*stored), controller.context());
     let timer = context.metrics.reconcile_started(kind);
+    let object = stored.parse();
     let attempt = Reconciler::run(&*controller, &key, &object);
     let result = match tokio::time::timeout(RECONCILE_TIMEOUT, attempt).await {
         // Nothing can be created in a terminating namespace, and the resource will be deleted with it.
@@ -196,8 +200,8 @@ async fn reconcile<C: Controller>(
         }
     };
     // The resource was deleted in the meantime. Remove the state that this reconcile has stored.
-    if store.get(&ObjectRef::from_obj(&*object)).is_none() {
-        forget(&*controller, &watches::last_seen(&object));
+    if store.get(&ObjectRef::from_obj(&*stored)).is_none() {
+        forget(&*controller, &stored.last_seen());
     }
     Ok(action)
 }

@@ -1,6 +1,7 @@
 //! What the operator remembers about each resource while it runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kube::Resource;
@@ -8,6 +9,7 @@ use millrace_client::Backoff;
 use millrace_crds::{Condition, ConditionStatus};
 use parking_lot::Mutex;
 
+use crate::api::stored::Stored;
 use crate::conditions::{
     AUTOSCALING_BLOCKED, CLAIM_DELETED, KEY_ORDER_KEPT, LAGGING, PERSISTENT_STORAGE, READY, RECORDS_AT_RISK,
     RECORDS_LOST, SCALING_LIMITED, SPREAD, STALLED, START_KNOWN, find, find_warning, has,
@@ -31,17 +33,16 @@ const WARNINGS: [(&str, ConditionStatus); 8] = [
     (START_KNOWN, ConditionStatus::True),
 ];
 
-/// By kind and key.
+/// By kind and key. The states are boxed, because about half of the slots of a map are empty.
 #[derive(Debug, Default)]
-pub(crate) struct ObjectStates(Mutex<BTreeMap<(&'static str, ObjectKey), ObjectState>>);
+pub(crate) struct ObjectStates(Mutex<BTreeMap<(&'static str, ObjectKey), Box<ObjectState>>>);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ObjectState {
     /// In a row.
     failures: u32,
-    /// The last status that was written, as JSON, and the resource version afterwards. The watch may not have
-    /// returned it yet.
-    written: Option<(u64, String)>,
+    /// The watch may not have returned the last status that was written yet.
+    newest: Option<Received>,
     warning: Option<(String, Instant)>,
     /// With the uid, because an interrupted watch does not report that another resource has got the name.
     cleanup_started: Option<(Option<String>, Instant)>,
@@ -59,6 +60,21 @@ pub(crate) struct ObjectState {
     pub last_success: Option<f64>,
     /// When the certificate of a User expires, in seconds since 1970.
     pub certificate_expiry: Option<f64>,
+}
+
+/// How the operator has received a resource. If the versions are equal, the watch comes last: its text is in the store anyway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    /// The response to a write of the status.
+    Write,
+    Watch,
+}
+
+#[derive(Debug, Clone)]
+struct Received {
+    version: u64,
+    source: Source,
+    json: Arc<str>,
 }
 
 /// The figures of a ConsumerGroup's autoscaling, for the metrics.
@@ -131,7 +147,7 @@ impl ObjectStates {
     }
 
     pub(crate) fn get(&self, kind: &'static str, key: &ObjectKey) -> ObjectState {
-        self.0.lock().get(&(kind, key.clone())).cloned().unwrap_or_default()
+        self.0.lock().get(&(kind, key.clone())).map(|state| ObjectState::clone(state)).unwrap_or_default()
     }
 
     /// The states are locked meanwhile.
@@ -141,19 +157,24 @@ impl ObjectStates {
         }
     }
 
-    pub(crate) fn status_written<K: ManagedResource>(&self, written: &K, status: &K::Status) {
-        if let (Some(version), Ok(json)) = (version(written), serde_json::to_string(status)) {
-            let key = ObjectKey::of(written);
-            self.update(K::KIND, &key, |state| state.written = Some((version, json)));
-        }
+    /// Each source delivers its versions in order, but one can overtake the other.
+    pub(crate) fn received<K: ManagedResource>(&self, object: &Stored<K>, source: Source) {
+        let Some(version) = version(object) else { return };
+        let is_older =
+            |known: &Received| known.source == source || (known.version, known.source) < (version, source);
+        self.update(K::KIND, &ObjectKey::of(object), |state| {
+            if state.newest.as_ref().is_none_or(is_older) {
+                state.newest = Some(Received { version, source, json: Arc::clone(&object.json) });
+            }
+        });
     }
 
-    /// The newest status: the one that was written last, or that of the watched object if it is newer.
+    /// The status of `watched`, or that of a newer version of the resource.
     pub(crate) fn current_status<K: ManagedResource>(&self, watched: &K) -> K::Status {
-        let written = self.get(K::KIND, &ObjectKey::of(watched)).written;
-        let newer = written.filter(|(written, _)| Some(*written) > version(watched));
-        let newer = newer.and_then(|(_, json)| serde_json::from_str(&json).ok());
-        newer.unwrap_or_else(|| watched.status().cloned().unwrap_or_default())
+        let newest = self.get(K::KIND, &ObjectKey::of(watched)).newest;
+        let newer = newest.filter(|newest| Some(newest.version) > version(watched));
+        let newer: Option<K> = newer.and_then(|newer| serde_json::from_str(&newer.json).ok());
+        newer.as_ref().unwrap_or(watched).status().cloned().unwrap_or_default()
     }
 }
 
@@ -164,7 +185,8 @@ fn version<K: Resource>(object: &K) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_crds::{Topic, TopicSpec, TopicStatus};
+    use millrace_crds::Topic;
+    use serde_json::json;
 
     use super::*;
 
@@ -190,20 +212,36 @@ mod tests {
         assert_eq!(seconds, [0, 5, 0, 2]);
     }
 
+    fn topic(version: u64, partitions: i32) -> Stored<Topic> {
+        let metadata = json!({ "name": "orders", "resourceVersion": version.to_string() });
+        let (spec, status) =
+            (json!({ "clusterRef": { "name": "main" } }), json!({ "partitions": partitions }));
+        serde_json::from_value(json!({ "metadata": metadata, "spec": spec, "status": status })).unwrap()
+    }
+
     #[test]
     fn a_written_status_is_current_until_the_watch_returns_a_newer_object() {
         let states = ObjectStates::default();
-        let status = |partitions| TopicStatus { partitions: Some(partitions), ..TopicStatus::default() };
-        let topic = |version: &str| {
-            let mut topic = Topic::new("orders", TopicSpec::default());
-            topic.metadata.resource_version = Some(version.to_owned());
-            topic.status = Some(status(0));
-            topic
-        };
-        let current = |version| states.current_status(&topic(version)).partitions;
-        assert_eq!(current("9"), Some(0));
-        states.status_written(&topic("11"), &status(1));
-        assert_eq!((current("9"), current("10")), (Some(1), Some(1)));
-        assert_eq!(current("11"), Some(0), "the watched object has the written status");
+        let current = |version| states.current_status(&topic(version, 0).parse().0.unwrap()).partitions;
+        assert_eq!(current(9), Some(0));
+        states.received(&topic(11, 1), Source::Write);
+        states.received(&topic(10, 0), Source::Watch);
+        assert_eq!((current(9), current(10)), (Some(1), Some(1)));
+        assert_eq!(current(11), Some(0), "the watched object has the written status");
+
+        states.received(&topic(13, 3), Source::Watch);
+        states.received(&topic(12, 2), Source::Write);
+        assert_eq!(current(11), Some(3));
+    }
+
+    #[test]
+    fn a_written_status_takes_no_memory_once_the_watch_has_returned_it() {
+        for sources in [[Source::Write, Source::Watch], [Source::Watch, Source::Write]] {
+            let (states, written, watched) = (ObjectStates::default(), topic(11, 1), topic(11, 1));
+            for source in sources {
+                states.received(if source == Source::Write { &written } else { &watched }, source);
+            }
+            assert_eq!(Arc::strong_count(&written.json), 1, "{sources:?}");
+        }
     }
 }

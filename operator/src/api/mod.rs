@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub(crate) mod finalizer;
 pub(crate) mod lease;
 pub(crate) mod status;
+pub(crate) mod stored;
 pub(crate) mod watches;
 
 use std::collections::BTreeSet;

@@ -5,7 +5,8 @@ use kube::{Api, Client};
 use serde_json::json;
 
 use super::error::ignore_not_found;
-use crate::objects::ObjectStates;
+use super::stored::Stored;
+use crate::objects::{ObjectStates, Source};
 use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey};
 
 /// Applies `after` unless it equals `before`. Does nothing if the resource does not exist any more.
@@ -25,12 +26,12 @@ pub(crate) async fn apply<K: ManagedResource>(
         "metadata": { "name": key.name },
         "status": after,
     });
-    let api: Api<K> = Api::namespaced(client.clone(), &key.namespace);
+    let api: Api<Stored<K>> = Api::namespaced(client.clone(), &key.namespace);
     let params = PatchParams::apply(FIELD_MANAGER).force();
     if let Some(written) =
         ignore_not_found(api.patch_status(&key.name, &params, &Patch::Apply(&patch)).await)?
     {
-        objects.status_written(&written, after);
+        objects.received(&written, Source::Write);
     }
     Ok(())
 }

@@ -2,11 +2,9 @@
 
 use std::collections::HashSet;
 use std::fmt::Debug;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
-use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store, store::Writer};
 use kube::runtime::watcher::{Config, Error, Event, watcher};
 use kube::runtime::{PredicateConfig, WatchStreamExt, predicates};
@@ -14,26 +12,24 @@ use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::stored::Stored;
 use crate::resource::ManagedResource;
 
-/// Resources in one response to a list. They are large until [`drop_unused_fields`] has seen them.
+/// Resources in one response to a list. They are large until they are [`Stored`].
 const PAGE_SIZE: u32 = 100;
-
-/// A resource, or the error if it does not match its type. One invalid resource does not stop the watch.
-pub(crate) type Guarded<K> = DeserializeGuard<K>;
 
 pub(crate) struct ResourceWatch<K: ManagedResource> {
     /// Resources whose spec, labels, annotations or finalizers changed. The operator itself writes statuses.
-    pub changes: BoxStream<'static, Result<Guarded<K>, Error>>,
-    pub store: Store<Guarded<K>>,
+    pub changes: BoxStream<'static, Result<Stored<K>, Error>>,
+    pub store: Store<Stored<K>>,
     /// How many namespaces were not listed yet.
     pub unlisted: watch::Receiver<usize>,
 }
 
 /// Watches a kind in several namespaces. `on_event` is called for every `Apply` and `Delete` event.
 pub(crate) fn resources<K: ManagedResource>(
-    apis: Vec<Api<Guarded<K>>>,
-    mut on_event: impl FnMut(&Event<Guarded<K>>) + Send + 'static,
+    apis: Vec<Api<Stored<K>>>,
+    mut on_event: impl FnMut(&Event<Stored<K>>) + Send + 'static,
 ) -> ResourceWatch<K> {
     let mut writer = Writer::default();
     // The store accepts single events from now on.
@@ -43,26 +39,33 @@ pub(crate) fn resources<K: ManagedResource>(
     let watches = apis.into_iter().map(|api| {
         let namespace = api.namespace().map(str::to_owned);
         let config = Config::default().page_size(PAGE_SIZE);
-        let events = log_errors(watcher(api, config).default_backoff().modify(drop_unused_fields));
+        let events = log_errors(watcher(api, config).default_backoff());
         single_events(events, store.clone(), namespace, listed.clone()).boxed()
     });
-    let changes = stream::select_all(watches)
-        .map(Ok)
-        .reflect(writer)
-        .inspect(move |event| event.iter().for_each(&mut on_event))
-        .applied_objects()
-        .predicate_filter(version, PredicateConfig::default());
+    let changes = stream::select_all(watches).filter_map(move |event| {
+        let is_changed = |object: &Stored<K>| {
+            let known = writer.as_reader().get(&ObjectRef::from_obj(object));
+            known.is_none_or(|known| known.digest != object.digest)
+        };
+        let changed = match &event {
+            Event::Apply(object) if is_changed(object) => Some(Ok(object.clone())),
+            _ => None,
+        };
+        writer.apply_watcher_event(&event);
+        on_event(&event);
+        std::future::ready(changed)
+    });
     ResourceWatch { changes: changes.boxed(), store, unlisted }
 }
 
 /// Replaces the list at the start of a watch by `Apply` events, and by `Delete` events for objects that were
 /// deleted while the watch was interrupted. They come after the last page, which may have the successor of a deleted resource.
 fn single_events<K: ManagedResource>(
-    events: impl Stream<Item = Event<Guarded<K>>>,
-    store: Store<Guarded<K>>,
+    events: impl Stream<Item = Event<Stored<K>>>,
+    store: Store<Stored<K>>,
     namespace: Option<String>,
     unlisted: watch::Sender<usize>,
-) -> impl Stream<Item = Event<Guarded<K>>> {
+) -> impl Stream<Item = Event<Stored<K>>> {
     let (mut pages, mut is_first) = (Vec::new(), true);
     events.flat_map(move |event| {
         let is_first_list = matches!(event, Event::InitDone) && std::mem::take(&mut is_first);
@@ -80,7 +83,7 @@ fn single_events<K: ManagedResource>(
                 let known = store.state().into_iter();
                 let known = known.filter(|object| namespace.is_none() || object.namespace() == namespace);
                 let deleted = known.filter(|object| !listed.contains(&ObjectRef::from_obj(&**object)));
-                let deleted = deleted.map(|object| Event::Delete(last_seen(&object)));
+                let deleted = deleted.map(|object| Event::Delete(object.last_seen()));
                 std::mem::take(&mut pages).into_iter().map(Event::Apply).chain(deleted).collect()
             }
             event => vec![event],
@@ -93,27 +96,6 @@ fn single_events<K: ManagedResource>(
         });
         stream::iter(events.into_iter().chain(end))
     })
-}
-
-/// A deleted object whose final state is unknown. It has no resource version.
-pub(crate) fn last_seen<K: ManagedResource>(object: &Guarded<K>) -> Guarded<K> {
-    let mut object = object.clone();
-    object.meta_mut().resource_version = None;
-    object
-}
-
-/// Removes the fields that take the most memory.
-fn drop_unused_fields<K: ManagedResource>(object: &mut Guarded<K>) {
-    object.meta_mut().managed_fields = None;
-    object.annotations_mut().remove("kubectl.kubernetes.io/last-applied-configuration");
-}
-
-fn version<K: ManagedResource>(object: &Guarded<K>) -> Option<u64> {
-    let meta = object.meta();
-    let mut hasher = DefaultHasher::new();
-    (meta.generation, &meta.annotations, &meta.labels, &meta.finalizers, meta.deletion_timestamp.is_some())
-        .hash(&mut hasher);
-    Some(hasher.finish())
 }
 
 /// Watches objects with these labels. For kinds of which only the metadata matters, `K` is
@@ -146,14 +128,13 @@ fn log_errors<T>(events: impl Stream<Item = Result<T, Error>>) -> impl Stream<It
 
 #[cfg(test)]
 mod tests {
-    use millrace_crds::{Topic, TopicSpec};
+    use millrace_crds::Topic;
+    use serde_json::json;
 
     use super::*;
 
-    fn topic(namespace: &str, name: &str) -> Guarded<Topic> {
-        let mut topic = Topic::new(name, TopicSpec::default());
-        topic.metadata.namespace = Some(namespace.to_owned());
-        DeserializeGuard(Ok(topic))
+    fn topic(namespace: &str, name: &str) -> Stored<Topic> {
+        serde_json::from_value(json!({ "metadata": { "namespace": namespace, "name": name } })).unwrap()
     }
 
     #[tokio::test]

@@ -34,6 +34,7 @@ use super::upgrades::Upgrades;
 use super::validate::{validate_existing, validate_new};
 use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
 use crate::api::error::ReconcileError;
+use crate::api::stored::Stored;
 use crate::api::{namespaced, watches};
 use crate::certificates::now;
 use crate::conditions::{READY, UPGRADING, find, has};
@@ -198,10 +199,7 @@ impl Controller for BrokerClusterController {
         Ok(Action::await_change())
     }
 
-    fn watch_children(
-        &self,
-        runner: Runner<watches::Guarded<BrokerCluster>>,
-    ) -> Runner<watches::Guarded<BrokerCluster>> {
+    fn watch_children(&self, runner: Runner<Stored<BrokerCluster>>) -> Runner<Stored<BrokerCluster>> {
         let runner = self.watch::<StatefulSet>(runner);
         let runner = self.watch::<Pod>(runner);
         let runner = self.watch::<Service>(runner);
@@ -217,8 +215,8 @@ impl BrokerClusterController {
     /// Reconciles the cluster when one of its objects changes.
     fn watch<K: Child + Send + Sync + 'static>(
         &self,
-        runner: Runner<watches::Guarded<BrokerCluster>>,
-    ) -> Runner<watches::Guarded<BrokerCluster>> {
+        runner: Runner<Stored<BrokerCluster>>,
+    ) -> Runner<Stored<BrokerCluster>> {
         let apis = namespaced::<K>(&self.context.client, &self.context.namespaces);
         let children = watches::children(apis, &format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
         runner.watches_stream(children, |child| {

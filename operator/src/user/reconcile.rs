@@ -29,7 +29,7 @@ use super::validate::{COMMON_NAME, Quotas, ValidatedUser, entity, principal, val
 use crate::api::apply::{MANAGED_BY, ownership_conflict};
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::api::finalizer;
-use crate::api::watches::Guarded;
+use crate::api::stored::Stored;
 use crate::broker_cluster::names::is_of_cluster;
 use crate::certificates::ClientAccess;
 use crate::conditions::{CLUSTER_NOT_READY, READY, find, has, is_true, rfc3339, update_conditions};
@@ -155,7 +155,7 @@ impl Controller for UserController {
         Ok(Action::await_change())
     }
 
-    fn watch_children(&self, runner: Runner<Guarded<User>>) -> Runner<Guarded<User>> {
+    fn watch_children(&self, runner: Runner<Stored<User>>) -> Runner<Stored<User>> {
         let changes = self.secrets.clone().changes(self.context.client.clone());
         runner.reconcile_on(changes.map(|user| ObjectRef::new(&user.name).within(&user.namespace)))
     }
