@@ -1,12 +1,13 @@
 //! An index of the resources that the watches report: clusters, and the resource that owns each topic or
 //! group. Resources affected by a change are added to the queue of their controller.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::hash::Hash;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
+use hashbrown::HashTable;
 use kube::Resource;
 use millrace_metadata::acls::ResourceKind;
 use millrace_schemas::topic_of;
@@ -46,13 +47,13 @@ impl ReconcileQueue {
 
     /// An endless stream of the queued keys.
     pub(crate) fn stream(&self) -> impl Stream<Item = ObjectKey> + Send + 'static {
-        stream::unfold((Arc::clone(&self.0), Vec::new()), |(queue, mut keys)| async move {
+        stream::unfold((Arc::clone(&self.0), HashSet::new().into_iter()), |(queue, mut keys)| async move {
             loop {
-                if let Some(key) = keys.pop() {
+                if let Some(key) = keys.next() {
                     return Some((key, (queue, keys)));
                 }
-                keys.extend(queue.keys.lock().drain());
-                if keys.is_empty() {
+                keys = std::mem::take(&mut *queue.keys.lock()).into_iter();
+                if keys.len() == 0 {
                     queue.added.notified().await;
                 }
             }
@@ -110,10 +111,19 @@ pub(crate) struct Claims<T> {
 }
 
 #[derive(Debug)]
+struct Claimant<T> {
+    object: ObjectKey,
+    claim: Claim<T>,
+    /// The order in which the objects were first seen.
+    seen: u64,
+}
+
+#[derive(Debug)]
 struct ClaimsInner<T> {
-    /// Each claim has a sequence number: the order in which the objects were first seen.
-    by_object: HashMap<ObjectKey, (Claim<T>, u64)>,
-    by_target: HashMap<T, BTreeSet<ObjectKey>>,
+    /// Both tables have all claimants. Maps would need copies of their keys, and three times the memory.
+    by_object: HashTable<Arc<Claimant<T>>>,
+    by_target: HashTable<Arc<Claimant<T>>>,
+    hasher: RandomState,
     /// The objects that are invalid, paused or not allowed. They let the others go first.
     refused: HashSet<ObjectKey>,
     seen: u64,
@@ -123,8 +133,9 @@ impl<T: Clone + Eq + Hash> Claims<T> {
     /// Objects that may have become an owner, or lost ownership, are added to `queue`.
     fn new(queue: ReconcileQueue) -> Self {
         let inner = ClaimsInner {
-            by_object: HashMap::new(),
-            by_target: HashMap::new(),
+            by_object: HashTable::new(),
+            by_target: HashTable::new(),
+            hasher: RandomState::new(),
             refused: HashSet::new(),
             seen: 0,
         };
@@ -133,20 +144,18 @@ impl<T: Clone + Eq + Hash> Claims<T> {
 
     pub(crate) fn set(&self, object: &ObjectKey, claim: Claim<T>) {
         let mut inner = self.inner.lock();
-        let before = inner.by_object.get(object);
-        if before.is_some_and(|(before, _)| *before == claim) {
+        let before = inner.get(object);
+        if before.is_some_and(|before| before.claim == claim) {
             return;
         }
         let seen = match before {
-            Some((before, seen)) if before.uid == claim.uid => *seen,
+            Some(before) if before.claim.uid == claim.uid => before.seen,
             _ => inner.seen + 1,
         };
         inner.seen = inner.seen.max(seen);
-        let mut affected = inner.remove(object).map_or_else(BTreeSet::new, |(_, others)| others);
-        let claimants = inner.by_target.entry(claim.target.clone()).or_default();
-        affected.extend(claimants.iter().cloned());
-        claimants.insert(object.clone());
-        inner.by_object.insert(object.clone(), (claim, seen));
+        let mut affected = inner.remove(object).map_or_else(Vec::new, |(_, others)| others);
+        affected.extend(inner.claimants(&claim.target).map(|other| other.object.clone()));
+        inner.insert(Claimant { object: object.clone(), claim, seen });
         drop(inner);
         self.queue.add(affected);
     }
@@ -163,7 +172,7 @@ impl<T: Clone + Eq + Hash> Claims<T> {
     /// Lets the other objects that claim the target go first.
     pub(crate) fn refuse(&self, object: &ObjectKey) {
         let mut inner = self.inner.lock();
-        if inner.by_object.contains_key(object) && inner.refused.insert(object.clone()) {
+        if inner.get(object).is_some() && inner.refused.insert(object.clone()) {
             self.queue.add(inner.rivals(object));
         }
     }
@@ -179,7 +188,7 @@ impl<T: Clone + Eq + Hash> Claims<T> {
     }
 
     pub(crate) fn contains(&self, object: &ObjectKey) -> bool {
-        self.inner.lock().by_object.contains_key(object)
+        self.inner.lock().get(object).is_some()
     }
 
     /// Like [`Self::owner`], but an object that manages the target and is entitled to it comes first, and refused objects last.
@@ -190,67 +199,83 @@ impl<T: Clone + Eq + Hash> Claims<T> {
         is_entitled: impl Fn(&ObjectKey) -> bool,
     ) -> Option<ObjectKey> {
         let inner = self.inner.lock();
-        let rank = |object: &&ObjectKey| {
-            let (claim, seen) = inner.by_object.get(*object)?;
+        let rank = |claimant: &&Claimant<T>| {
+            let Claimant { object, claim, seen } = claimant;
             let holds = claim.is_established && is_entitled(object);
-            let is_refused = !holds && inner.refused.contains(*object);
-            Some((claim.is_deleted, !holds, is_refused, !claim.is_established, claim.created, *seen))
+            let is_refused = !holds && inner.refused.contains(object);
+            (claim.is_deleted, !holds, is_refused, !claim.is_established, claim.created, *seen)
         };
-        inner.by_target.get(target)?.iter().filter(|object| is_allowed(object)).min_by_key(rank).cloned()
+        let claimants = inner.claimants(target).filter(|claimant| is_allowed(&claimant.object));
+        claimants.min_by_key(rank).map(|owner| owner.object.clone())
     }
 
     /// The oldest object, preferably one that is not being deleted. If creation times, in whole seconds, are
     /// equal: the object that manages the target already, then the one that was seen first.
     pub(crate) fn owner(&self, target: &T, is_allowed: impl Fn(&ObjectKey) -> bool) -> Option<ObjectKey> {
         let inner = self.inner.lock();
-        let claimants = inner.by_target.get(target)?.iter().filter(|object| is_allowed(object));
-        let rank = |object: &&ObjectKey| {
-            let (claim, seen) = inner.by_object.get(*object)?;
-            Some((claim.is_deleted, claim.created, !claim.is_established, *seen))
+        let rank = |claimant: &&Claimant<T>| {
+            let Claimant { claim, seen, .. } = claimant;
+            (claim.is_deleted, claim.created, !claim.is_established, *seen)
         };
-        claimants.min_by_key(rank).cloned()
+        let claimants = inner.claimants(target).filter(|claimant| is_allowed(&claimant.object));
+        claimants.min_by_key(rank).map(|owner| owner.object.clone())
     }
 
     pub(crate) fn is_claimed(&self, target: &T) -> bool {
-        self.inner.lock().by_target.contains_key(target)
+        self.inner.lock().claimants(target).next().is_some()
     }
 
     /// The objects in a namespace whose target is selected.
     fn in_namespace(&self, namespace: &str, is_selected: impl Fn(&T) -> bool) -> Vec<ObjectKey> {
         let inner = self.inner.lock();
-        let objects = inner.by_object.iter().filter(|(object, _)| object.namespace == namespace);
-        objects
-            .filter(|(_, (claim, _))| is_selected(&claim.target))
-            .map(|(object, _)| object.clone())
-            .collect()
+        let claimants = inner.by_object.iter().filter(|claimant| claimant.object.namespace == namespace);
+        let selected = claimants.filter(|claimant| is_selected(&claimant.claim.target));
+        selected.map(|claimant| claimant.object.clone()).collect()
     }
 
     /// Queues all objects whose target is affected.
     fn enqueue(&self, is_affected: impl Fn(&T) -> bool) {
         let inner = self.inner.lock();
-        let affected = inner.by_object.iter().filter(|(_, (claim, _))| is_affected(&claim.target));
-        self.queue.add(affected.map(|(object, _)| object.clone()));
+        let affected = inner.by_object.iter().filter(|claimant| is_affected(&claimant.claim.target));
+        self.queue.add(affected.map(|claimant| claimant.object.clone()));
     }
 }
 
-impl<T: Eq + Hash> ClaimsInner<T> {
+impl<T: Clone + Eq + Hash> ClaimsInner<T> {
+    fn get(&self, object: &ObjectKey) -> Option<&Claimant<T>> {
+        self.by_object
+            .find(self.hasher.hash_one(object), |claimant| claimant.object == *object)
+            .map(Arc::as_ref)
+    }
+
+    fn claimants(&self, target: &T) -> impl Iterator<Item = &Claimant<T>> {
+        let candidates = self.by_target.iter_hash(self.hasher.hash_one(target)).map(Arc::as_ref);
+        candidates.filter(move |claimant| claimant.claim.target == *target)
+    }
+
     /// The other objects that claim the same target, and are not refused.
     fn rivals(&self, object: &ObjectKey) -> Vec<ObjectKey> {
-        let claimants = self.by_object.get(object).and_then(|(claim, _)| self.by_target.get(&claim.target));
-        let claimants = claimants.into_iter().flatten();
-        claimants.filter(|other| *other != object && !self.refused.contains(*other)).cloned().collect()
+        let claimants = self.get(object).into_iter().flat_map(|own| self.claimants(&own.claim.target));
+        let objects = claimants.map(|claimant| &claimant.object);
+        objects.filter(|other| *other != object && !self.refused.contains(*other)).cloned().collect()
+    }
+
+    /// The object must have no claim yet.
+    fn insert(&mut self, claimant: Claimant<T>) {
+        let of_object = |claimant: &Arc<Claimant<T>>| self.hasher.hash_one(&claimant.object);
+        let of_target = |claimant: &Arc<Claimant<T>>| self.hasher.hash_one(&claimant.claim.target);
+        let claimant = Arc::new(claimant);
+        self.by_object.insert_unique(of_object(&claimant), Arc::clone(&claimant), of_object);
+        self.by_target.insert_unique(of_target(&claimant), claimant, of_target);
     }
 
     /// Returns the target and the other objects that claim it.
-    fn remove(&mut self, object: &ObjectKey) -> Option<(T, BTreeSet<ObjectKey>)> {
-        let (claim, _) = self.by_object.remove(object)?;
-        let claimants = self.by_target.get_mut(&claim.target)?;
-        claimants.remove(object);
-        let others = claimants.clone();
-        if others.is_empty() {
-            self.by_target.remove(&claim.target);
-        }
-        Some((claim.target, others))
+    fn remove(&mut self, object: &ObjectKey) -> Option<(T, Vec<ObjectKey>)> {
+        let is_own = |claimant: &Arc<Claimant<T>>| claimant.object == *object;
+        let (removed, _) = self.by_object.find_entry(self.hasher.hash_one(object), is_own).ok()?.remove();
+        let target = &removed.claim.target;
+        self.by_target.find_entry(self.hasher.hash_one(target), is_own).ok()?.remove();
+        Some((target.clone(), self.claimants(target).map(|other| other.object.clone()).collect()))
     }
 }
 
