@@ -8,7 +8,7 @@ use millrace_client::{AlterConfigOp, AlterOp, ConfigEntry, ConfigSource};
 /// Configs that are set for a topic or for all brokers, by name.
 pub(crate) type Configs = BTreeMap<String, Config>;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Config {
     /// `None` if the broker hides the value.
     pub value: Option<String>,
@@ -17,7 +17,7 @@ pub(crate) struct Config {
 
 /// The type of a config's value (`ConfigDef.Type`), which decides how values are compared: brokers return a
 /// value as they parsed it, not as it was written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) enum ConfigType {
     #[default]
     Text,

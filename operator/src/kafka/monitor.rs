@@ -1,5 +1,5 @@
-//! Polls one cluster: its brokers, and all topics and groups that resources describe. Polling costs the same
-//! number of requests however many there are. Changes are reported to a listener.
+//! Polls one cluster: its brokers, and all topics and groups that resources describe. Each request is for
+//! many of them. Changes are reported to a listener.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(crate) use faults::{BrokerFaults, DiskFault};
 use group::MonitoredGroup;
 pub(crate) use load::{CLEAR_GAIN, GroupLoad, Slowdown, WriteRates};
 pub(crate) use progress::{GroupProgress, PartitionProgress};
-use topic::MonitoredTopic;
+use topic::{Digest, MonitoredTopic};
 pub(crate) use topic::{DisplayedStats, TopicStats};
 pub(crate) use verdict::Judgement;
 
@@ -107,7 +107,8 @@ pub(crate) struct Subscriber {
 
 #[derive(Debug)]
 struct State {
-    topics: HashMap<String, MonitoredTopic>,
+    /// Boxed, because up to half of the slots of a map are empty.
+    topics: HashMap<String, Box<MonitoredTopic>>,
     groups: HashMap<String, MonitoredGroup>,
     /// By share group: whether it has recently refused a consumer, as of the last poll that read the metrics.
     refusals: HashMap<String, bool>,
@@ -312,7 +313,8 @@ impl ClusterMonitor {
     /// Observes a topic, and monitors it from now on.
     pub(crate) async fn topic(&self, name: &str) -> Observed {
         let observed = self.observe_topics.call(name.to_owned()).await.unwrap_or(Err(ClientError::Closed))?;
-        self.state.lock().topics.entry(name.to_owned()).or_default().observation.clone_from(&observed);
+        self.state.lock().topics.entry(name.to_owned()).or_default().digest =
+            observed.as_deref().map(Digest::new);
         Ok(observed)
     }
 
@@ -480,7 +482,7 @@ impl State {
             group.positions.iter_mut().filter(|(_, position)| position.share.is_none())
         {
             let name = &*partition.topic;
-            let in_config = || self.topics.get(name)?.observation.as_ref()?.first_held();
+            let in_config = || self.topics.get(name)?.digest?.first_held;
             let first = self.holds.get(name).copied().or_else(in_config);
             position.is_held = first.is_some_and(|first| partition.partition >= first);
         }

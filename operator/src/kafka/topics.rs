@@ -25,7 +25,7 @@ pub(crate) struct TopicObservation {
     pub configs: Configs,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PartitionObservation {
     pub leader: Option<i32>,
     /// The preferred leader first. If the partition is being reassigned, the replicas afterwards.
@@ -63,10 +63,14 @@ impl TopicObservation {
         count(self.partitions.len())
     }
 
+    /// The config `held.partitions`.
+    pub(super) fn hold(&self) -> Option<Hold> {
+        Hold::parse(self.configs.get(HELD_PARTITIONS)?.value.as_ref()?)
+    }
+
     /// The first partition that the config `held.partitions` covers, if it exists.
     pub(crate) fn first_held(&self) -> Option<i32> {
-        let hold = Hold::parse(self.configs.get(HELD_PARTITIONS)?.value.as_ref()?)?;
-        Some(hold.first_partition).filter(|first| *first < self.partition_count())
+        Some(self.hold()?.first_partition).filter(|first| *first < self.partition_count())
     }
 
     /// The state of a mirror, also after its promotion.

@@ -19,7 +19,8 @@ use super::super::throughput::MetricsClient;
 use super::super::topics::{self, TopicObservation};
 use super::group::{largest_lags, topics_with_unknown_lag};
 use super::{
-    BrokerFaults, Change, ChangeListener, FAILURE_GRACE, GroupQuery, Health, MonitoredTopic, State, now_ms,
+    BrokerFaults, Change, ChangeListener, Digest, FAILURE_GRACE, GroupQuery, Health, MonitoredTopic, State,
+    now_ms,
 };
 
 /// Between two polls.
@@ -36,6 +37,8 @@ const STATS_EVERY: u64 = 3;
 const FEW_PARTITIONS: usize = 5000;
 /// Configs of topics are read in every twelfth poll.
 const CONFIGS_EVERY: u64 = 12;
+/// The topics whose metadata and configs are in memory at the same time.
+const TOPICS_MAX: usize = 2000;
 /// The polls that look for a new hold, because the broker that answers may not know of the growth yet.
 const HOLD_POLLS: u32 = 3;
 
@@ -210,43 +213,11 @@ impl Poller {
         if names.is_empty() {
             return;
         }
-        let cached = if self.has_metadata { topics::describe_cached(&self.admin, &names) } else { None };
-        let described = match cached {
-            Some(views) => Ok(views),
-            None => topics::describe(&self.admin, names.clone()).await,
-        };
-        let views = match described {
-            Ok(views) => views,
-            Err(error) => names.iter().map(|name| (name.clone(), Err(error.clone()))).collect(),
-        };
-        let mut configs = BTreeMap::new();
-        if self.polls % CONFIGS_EVERY == CONFIGS_EVERY - 1 {
-            configs = topics::configs(&self.admin, names).await;
-        }
-        let reassignments = topics::reassignments(&self.admin, views.values().flatten().flatten()).await;
-        let reassignments = reassignments.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot list the reassignments");
-            BTreeMap::new()
-        });
         let mut partitions = BTreeSet::new();
-        self.update_topics(|name, topic| match views.get(name) {
-            Some(Ok(view)) => {
-                let observation = view.as_ref().map(|view| {
-                    let numbers = view.partitions.iter().map(|partition| partition.partition);
-                    partitions
-                        .extend(numbers.map(|number| TopicPartition::new(Arc::clone(&view.name), number)));
-                    let read = configs.get(name).and_then(|configs| configs.clone().ok().flatten());
-                    let known = || topic.observation.as_ref().map(|before| before.configs.clone());
-                    TopicObservation::new(view, read.or_else(known).unwrap_or_default(), &reassignments)
-                });
-                topic.observed(observation)
-            }
-            Some(Err(error)) => {
-                tracing::debug!(%error, topic = name, "cannot describe the topic");
-                topic.failed(Instant::now())
-            }
-            None => false,
-        });
+        for names in names.chunks(TOPICS_MAX) {
+            partitions.extend(self.describe_topics(names).await);
+        }
+
         let ends = groups::list_offsets(&self.admin, &partitions, OffsetSpec::Latest).await;
         let (sums, now) = (end_offsets_by_topic(&ends), Instant::now());
         self.update_topics(|name, topic| {
@@ -264,6 +235,50 @@ impl Poller {
             self.poll_sizes().await;
             self.poll_transactions(&ends).await;
         }
+    }
+
+    /// Reports the topics that have changed, and returns the partitions of all that exist.
+    async fn describe_topics(&self, names: &[String]) -> Vec<TopicPartition> {
+        let cached = if self.has_metadata { topics::describe_cached(&self.admin, names) } else { None };
+        let described = match cached {
+            Some(views) => Ok(views),
+            None => topics::describe(&self.admin, names.to_vec()).await,
+        };
+        let views = match described {
+            Ok(views) => views,
+            Err(error) => names.iter().map(|name| (name.clone(), Err(error.clone()))).collect(),
+        };
+        let mut configs = BTreeMap::new();
+        if self.polls % CONFIGS_EVERY == CONFIGS_EVERY - 1 {
+            configs = topics::configs(&self.admin, names.to_vec()).await;
+        }
+        let reassignments = topics::reassignments(&self.admin, views.values().flatten().flatten()).await;
+        let reassignments = reassignments.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot list the reassignments");
+            BTreeMap::new()
+        });
+        let mut partitions = Vec::new();
+        self.update_topics(|name, topic| match views.get(name) {
+            Some(Ok(view)) => {
+                let digest = view.as_ref().map(|view| {
+                    let numbers = view.partitions.iter().map(|partition| partition.partition);
+                    partitions
+                        .extend(numbers.map(|number| TopicPartition::new(Arc::clone(&view.name), number)));
+                    let read = configs.get(name).and_then(|configs| configs.clone().ok().flatten());
+                    let unread = topic.digest.filter(|_| read.is_none());
+                    let digest =
+                        Digest::new(&TopicObservation::new(view, read.unwrap_or_default(), &reassignments));
+                    unread.map_or(digest, |before| digest.with_configs_of(before))
+                });
+                topic.observed(digest)
+            }
+            Some(Err(error)) => {
+                tracing::debug!(%error, topic = name, "cannot describe the topic");
+                topic.failed(Instant::now())
+            }
+            None => false,
+        });
+        partitions
     }
 
     async fn poll_transactions(&mut self, ends: &Offsets) {

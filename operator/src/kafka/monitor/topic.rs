@@ -1,6 +1,6 @@
-//! A monitored topic: its last observation and its throughput.
+//! A monitored topic: a digest of its last observation, and its throughput.
 
-use std::sync::Arc;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Instant;
 
 use super::super::hanging::HangingTransaction;
@@ -53,10 +53,37 @@ impl TopicStats {
     }
 }
 
+/// Enough of an observation to notice a change. Each reconcile observes its topic anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Digest {
+    /// A hash of the topic's id and partitions.
+    partitions: u64,
+    /// A hash of the configs.
+    configs: u64,
+    /// The first partition that the config `held.partitions` covers.
+    pub(super) first_held: Option<i32>,
+}
+
+impl Digest {
+    pub(super) fn new(topic: &TopicObservation) -> Self {
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        Self {
+            partitions: hasher.hash_one((&topic.id, &topic.partitions)),
+            configs: hasher.hash_one(&topic.configs),
+            first_held: topic.hold().map(|hold| hold.first_partition),
+        }
+    }
+
+    /// For an observation whose configs were not read.
+    pub(super) fn with_configs_of(self, before: Self) -> Self {
+        Self { partitions: self.partitions, ..before }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct MonitoredTopic {
     /// `None` if the topic does not exist.
-    pub(super) observation: Option<Arc<TopicObservation>>,
+    pub(super) digest: Option<Digest>,
     pub(super) stats: TopicStats,
     /// `None` until it is known.
     pub(super) hanging: Option<Vec<HangingTransaction>>,
@@ -85,12 +112,9 @@ impl MonitoredTopic {
     }
 
     /// Returns whether to report a change.
-    pub(super) fn observed(&mut self, observation: Option<TopicObservation>) -> bool {
+    pub(super) fn observed(&mut self, digest: Option<Digest>) -> bool {
         self.failing_since = None;
-        let changed = self.observation.as_deref() != observation.as_ref();
-        if changed {
-            self.observation = observation.map(Arc::new);
-        }
+        let changed = std::mem::replace(&mut self.digest, digest) != digest;
         std::mem::take(&mut self.is_lost) || changed
     }
 }
@@ -100,12 +124,32 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::kafka::configs::{Config, ConfigType};
+    use crate::kafka::topics::PartitionObservation;
+
+    fn digest(leader: i32, retention_ms: Option<&str>) -> Digest {
+        let partitions = vec![PartitionObservation { leader: Some(leader), ..Default::default() }];
+        let config = |value: &str| Config { value: Some(value.to_owned()), kind: ConfigType::Number };
+        let configs = retention_ms.map(|value| ("retention.ms".to_owned(), config(value)));
+        Digest::new(&TopicObservation {
+            id: "abc".into(),
+            partitions,
+            configs: configs.into_iter().collect(),
+        })
+    }
+
+    #[test]
+    fn a_digest_shows_changes_of_partitions_and_of_the_configs_that_were_read() {
+        let before = digest(0, Some("1000"));
+        assert_ne!(digest(0, Some("2000")), before);
+        assert_ne!(digest(0, None), before);
+        assert_eq!(digest(0, None).with_configs_of(before), before);
+        assert_ne!(digest(1, None).with_configs_of(before), before);
+    }
 
     #[test]
     fn a_failure_is_reported_once_when_it_lasts_and_so_is_the_recovery() {
-        let observation = || {
-            Some(TopicObservation { id: "abc".into(), partitions: Vec::new(), configs: Default::default() })
-        };
+        let observation = || Some(digest(0, None));
         let (start, mut topic) = (Instant::now(), MonitoredTopic::default());
         assert!(topic.observed(observation()) && !topic.observed(observation()), "only changes");
         for second in [0, 5, 29] {
