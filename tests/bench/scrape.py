@@ -15,6 +15,7 @@ import report
 import wire
 
 TOPICS, PARTITIONS, GROUPS = 1000, 10, 1000
+PRODUCED_TOPICS = 10
 SCRAPES = 10
 # The usual interval, and a shorter one for the measurement, because the difference is otherwise lost in the noise.
 INTERVAL_S, MEASURED_INTERVAL_S = 15, 1
@@ -40,12 +41,14 @@ def create_topics(connection):
     wire.ask(connection, CREATE_TOPICS, 2, array(topics) + struct.pack(">ib", 60_000, 0))
 
 
-def produce_everywhere(connection):
-    """Appends a record to each partition."""
+def produce_everywhere(connection, records=1):
+    """Appends records to each partition. It finishes a few topics at a time, because a broker syncs each file that it must close."""
     batch = struct.pack(">i", len(wire.BATCH)) + wire.BATCH
     partitions = array(struct.pack(">i", partition) + batch for partition in range(PARTITIONS))
-    topics = array(name("topic", topic) + partitions for topic in range(TOPICS))
-    wire.ask(connection, PRODUCE, 3, struct.pack(">hhi", -1, 1, 60_000) + topics)
+    for first in range(0, TOPICS, PRODUCED_TOPICS):
+        topics = array(name("topic", topic) + partitions for topic in range(first, first + PRODUCED_TOPICS))
+        for _ in range(records):
+            wire.ask(connection, PRODUCE, 3, struct.pack(">hhi", -1, 1, 60_000) + topics)
 
 
 def commit(connection, offset, groups=range(GROUPS)):
@@ -68,9 +71,8 @@ def measure_scrapes(broker, port):
     """CPU time and size of a scrape. All groups have committed other offsets since the previous one."""
     with socket.create_connection(broker.address, timeout=120) as connection:
         create_topics(connection)
-        for _ in range(3):
-            produce_everywhere(connection)
-        wire.ask(connection, FIND_COORDINATOR, 0, name("group", 0))
+        produce_everywhere(connection, 3)
+        broker.skip_internal_syncs(["__consumer_offsets"])
         while not commit(connection, 0):
             time.sleep(0.1)
         used_us = 0
@@ -91,9 +93,8 @@ def measure_memory(broker, port):
     """
     with socket.create_connection(broker.address, timeout=120) as connection:
         create_topics(connection)
-        for _ in range(MANY_GROUPS // TOPICS):
-            produce_everywhere(connection)
-        wire.ask(connection, FIND_COORDINATOR, 0, name("group", 0))
+        produce_everywhere(connection, MANY_GROUPS // TOPICS)
+        broker.skip_internal_syncs(["__consumer_offsets"])
         for offset, first in enumerate(range(0, MANY_GROUPS, TOPICS)):
             while not commit(connection, offset, range(first, first + TOPICS)):
                 time.sleep(0.1)
