@@ -146,7 +146,7 @@ pub(crate) async fn set_start(
 ) -> Result<(), Failure> {
     let partitions = partitions_of(&session.topic(topic).await?);
     let starts = start.offsets(session, &partitions).await?;
-    let has_members = check_members(session, GroupKind::Share, queue).await.is_err();
+    let has_members = check_members(session, GroupKind::Share, vec![queue.to_owned()]).await.is_err();
     if has_members || has_started(session, queue, topic).await? {
         return Ok(());
     }

@@ -1,21 +1,25 @@
 //! `--reset-offsets` of `kafka-consumer-groups` and `kafka-share-groups`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::join_all;
 use jiff::Timestamp;
 use millrace_client::{TopicPartition, units};
 use millrace_protocol::groups::GroupKind;
 
 use crate::cluster::groups::offsets::{self, Offsets};
 use crate::cluster::groups::offsets_csv;
-use crate::records::position::{Position, Selection};
+use crate::records::position::{Position, Selection, selected_partitions};
 use crate::session::Session;
 use crate::terminal::failure::Failure;
 use crate::terminal::io::Io;
 use crate::terminal::table::{Cell, Table, left};
+
+/// Each group needs a request of its own. A broker answers them in turn, and each has to meet the time limit.
+const CONCURRENT_COMMITS: usize = 32;
 
 #[derive(Debug, Args)]
 #[group(multiple = false)]
@@ -107,32 +111,22 @@ pub(super) async fn reset_offsets(
         io.error_line("warning: this is a dry run; use --execute to apply the offsets");
     }
     // Nothing is committed until the offsets of all groups are known.
-    let mut plan = BTreeMap::new();
-    if let Some(path) = &args.target.from_file {
+    let plan = if let Some(path) = &args.target.from_file {
         if !args.topics.is_empty() {
             io.error_line("warning: --topic has no effect with --from-file");
         }
-        plan = offsets_csv::read(session, path, groups, selection.all_groups, io).await?;
+        offsets_csv::read(session, path, groups, selection.all_groups, io).await?
     } else {
-        for group in groups {
-            plan.insert(group.clone(), new_offsets(session, kind, args, group).await?);
-        }
+        new_offsets(session, kind, args, groups).await?
+    };
+    offsets::check_members(session, kind, Vec::from_iter(plan.keys().cloned())).await?;
+    if args.execute {
+        commit_all(session, kind, &plan).await?;
     }
-    for group in plan.keys() {
-        offsets::check_members(session, kind, group).await?;
-    }
+
     let mut rows = Vec::new();
-    for (done, (group, offsets)) in plan.iter().enumerate() {
+    for (group, offsets) in &plan {
         rows.extend(offsets.iter().map(|(partition, offset)| (group, partition.clone(), *offset)));
-        if args.execute {
-            offsets::commit(session, kind, group, offsets.clone()).await.map_err(|mut failure| {
-                if done > 0 {
-                    let reset = Vec::from_iter(plan.keys().take(done).map(String::as_str)).join(", ");
-                    failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
-                }
-                failure
-            })?;
-        }
     }
     if args.export {
         for (group, partition, offset) in rows {
@@ -153,17 +147,62 @@ pub(super) async fn reset_offsets(
     Ok(())
 }
 
+/// Stops after a batch with a failure, which names the groups that have changed.
+async fn commit_all(
+    session: &Session,
+    kind: GroupKind,
+    plan: &BTreeMap<String, Offsets>,
+) -> Result<(), Failure> {
+    let (plan, mut reset) = (Vec::from_iter(plan), Vec::new());
+    for batch in plan.chunks(CONCURRENT_COMMITS) {
+        let mut commits = Vec::new();
+        for &(group, offsets) in batch {
+            commits.push(offsets::commit(session, kind, group, offsets.clone()));
+        }
+        let results = join_all(commits).await;
+
+        let mut failed = None;
+        for (&(group, _), result) in batch.iter().zip(results) {
+            match result {
+                Ok(()) => reset.push(group.as_str()),
+                Err(failure) => failed = failed.or(Some((group, failure))),
+            }
+        }
+        if let Some((group, mut failure)) = failed {
+            if !reset.is_empty() {
+                let reset = reset.join(", ");
+                failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
+            }
+            return Err(failure);
+        }
+    }
+    Ok(())
+}
+
+/// The new offsets of each group. The groups share the requests.
 async fn new_offsets(
     session: &Session,
     kind: GroupKind,
     args: &ResetOptions,
-    group: &str,
-) -> Result<Offsets, Failure> {
-    let committed = offsets::committed(session, kind, group).await?;
+    groups: &[String],
+) -> Result<BTreeMap<String, Offsets>, Failure> {
+    let committed = offsets::committed(session, kind, groups).await?;
+    let all_partitions = match args.topics.as_slice() {
+        [] => Vec::from_iter(committed.iter().flat_map(Offsets::keys).cloned().collect::<BTreeSet<_>>()),
+        topics => selected_partitions(session, topics).await?,
+    };
+    let partitions_of = |committed: &Offsets| match args.topics.as_slice() {
+        [] => Vec::from_iter(committed.keys().cloned()),
+        _ => all_partitions.clone(),
+    };
+
     let target = &args.target;
-    let partitions = offsets::partitions(session, &args.topics, &committed).await?;
     let position = if let Some(by) = target.shift_by {
-        return offsets::shifted(session, &partitions, &committed, by).await;
+        let ranges = session.offset_ranges(&all_partitions).await?;
+        let shifted = committed
+            .iter()
+            .map(|committed| offsets::shifted(&ranges, &partitions_of(committed), committed, by));
+        return Ok(groups.iter().cloned().zip(shifted).collect());
     } else if let Some(offset) = target.to_offset {
         Position::Offset(offset)
     } else if let Some(ms) = target.to_datetime {
@@ -175,19 +214,23 @@ async fn new_offsets(
     } else {
         Position::Latest
     };
-    let mut offsets = position.offsets(session, &partitions).await?;
+    let found = position.offsets(session, &all_partitions).await?;
     if kind == GroupKind::Share
-        && let Some(partition) = partitions.iter().find(|partition| !offsets.contains_key(*partition))
+        && let Some(partition) = all_partitions.iter().find(|partition| !found.contains_key(*partition))
     {
         return Err(Failure::new(format!("the leader of {partition} is not available")));
     }
-    if target.to_current {
-        // Partitions without a committed offset keep the end offset.
-        offsets.iter_mut().for_each(|(partition, offset)| {
-            *offset = committed.get(partition).copied().unwrap_or(*offset);
+
+    let offsets = committed.iter().map(|committed| {
+        let offsets = partitions_of(committed).into_iter().filter_map(|partition| {
+            // With --to-current, partitions without a committed offset get the end offset.
+            let current = committed.get(&partition).filter(|_| target.to_current);
+            let offset = *current.unwrap_or(found.get(&partition)?);
+            Some((partition, offset))
         });
-    }
-    Ok(offsets)
+        offsets.collect::<Offsets>()
+    });
+    Ok(groups.iter().cloned().zip(offsets).collect())
 }
 
 #[cfg(test)]

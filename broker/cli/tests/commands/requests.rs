@@ -55,7 +55,9 @@ impl Filled {
             _ => millrace(&format!("{line} -b {address}"), b""),
         });
         assert!(sent.values().sum::<u64>() > 0, "{line}: no request was counted");
-        assert!(sent.values().all(|count| *count < ITEMS as u64 / 2), "{line}: {sent:?}");
+        // The protocol has no commit for several groups.
+        let mut shared = sent.iter().filter(|(api, _)| *api != "OffsetCommit");
+        assert!(shared.all(|(_, count)| *count < ITEMS as u64 / 2), "{line}: {sent:?}");
         result
     }
 }
@@ -86,4 +88,13 @@ fn many_topics_and_groups_need_few_requests() {
     }
     let table = filled.run("kafka-consumer-groups --describe --all-groups").ok();
     assert_eq!(table.matches(" topic-").count(), ITEMS, "{table}");
+
+    for (target, lag) in [("--shift-by 1", 0), ("--to-current", 0), ("--to-earliest", 2)] {
+        let reset =
+            format!("kafka-consumer-groups --reset-offsets --all-groups --all-topics {target} --execute");
+        let table = filled.run(&reset).ok();
+        assert_eq!(table.matches(" topic-").count(), ITEMS, "{table}");
+        let groups = filled.run("groups list -o json").json();
+        assert!(groups.as_array().unwrap().iter().all(|group| group["lag"] == lag), "{target}: {groups}");
+    }
 }

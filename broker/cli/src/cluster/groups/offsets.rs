@@ -1,77 +1,85 @@
-//! Reads and sets the offsets of a group of any type.
+//! Reads and sets the offsets of groups of any type.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use millrace_client::{CommittedOffset, TopicPartition, units};
+use millrace_client::{ClientError, CommittedOffset, TopicPartition, units};
 use millrace_protocol::groups::GroupKind;
 
-use super::lag::committed_offsets;
-use super::share::start_offsets;
-use crate::records::position::{Selection, selected_partitions};
 use crate::session::Session;
 use crate::terminal::failure::Failure;
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// The offsets that a group has committed, or the start offsets of a share group.
-pub(crate) async fn committed(session: &Session, kind: GroupKind, group: &str) -> Result<Offsets, Failure> {
+/// The offsets that each group has committed, or the start offsets of share groups, in the same order.
+pub(crate) async fn committed(
+    session: &Session,
+    kind: GroupKind,
+    groups: &[String],
+) -> Result<Vec<Offsets>, Failure> {
+    let mut committed = Vec::with_capacity(groups.len());
     if kind == GroupKind::Share {
-        let offsets = start_offsets(session, group).await?.into_iter();
-        return Ok(offsets
-            .filter_map(|(partition, offset)| Some((partition, offset.start_offset?)))
-            .collect());
+        for (_, offsets) in session.admin().describe_share_group_offsets(groups.to_vec()).await {
+            committed.push(existing(offsets?, |offset| offset.start_offset)?);
+        }
+    } else {
+        for (_, offsets) in session.admin().list_offsets_of_groups(groups.to_vec()).await? {
+            committed.push(existing(offsets?, |commit| commit.map(|commit| commit.offset))?);
+        }
     }
-    let committed = committed_offsets(session, group).await?;
-    Ok(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect())
+    Ok(committed)
+}
+
+/// Leaves out the partitions without an offset. Fails if one has an error.
+fn existing<T>(
+    results: impl IntoIterator<Item = (TopicPartition, Result<T, ClientError>)>,
+    offset: impl Fn(T) -> Option<i64>,
+) -> Result<Offsets, ClientError> {
+    let mut offsets = Offsets::new();
+    for (partition, result) in results {
+        offsets.extend(offset(result?).map(|offset| (partition, offset)));
+    }
+    Ok(offsets)
 }
 
 /// Active members would overwrite the new offsets with their next commit, so the coordinator rejects them.
-pub(crate) async fn check_members(session: &Session, kind: GroupKind, group: &str) -> Result<(), Failure> {
+pub(crate) async fn check_members(
+    session: &Session,
+    kind: GroupKind,
+    groups: Vec<String>,
+) -> Result<(), Failure> {
     let described = match kind {
-        GroupKind::Classic | GroupKind::Consumer => {
-            session.admin().describe_group_details(vec![group.to_owned()]).await
-        }
-        GroupKind::Share => session.admin().describe_share_groups(vec![group.to_owned()]).await,
+        GroupKind::Classic | GroupKind::Consumer => session.admin().describe_group_details(groups).await,
+        GroupKind::Share => session.admin().describe_share_groups(groups).await,
     };
-    let members =
-        described.into_iter().filter_map(|(_, group)| group.ok()).flat_map(|group| group.description.members);
+    let mut described =
+        described.into_iter().filter_map(|(name, group)| Some((name, group.ok()?.description.members)));
+    let Some((group, members)) = described.find(|(_, members)| !members.is_empty()) else { return Ok(()) };
+
     let mut clients: Vec<String> = members
+        .iter()
         .map(|member| format!("{} at {}", member.client_id, member.host.trim_start_matches('/')))
         .collect();
-    if clients.is_empty() {
-        return Ok(());
-    }
     clients.sort();
     Err(Failure::new(format!("group '{group}' has {}", units::plural(clients.len() as i64, "member")))
         .hint(format!("stop them first: {}", clients.join(", "))))
 }
 
-/// The selected partitions; without a selection all that the group has committed offsets for.
-pub(crate) async fn partitions(
-    session: &Session,
-    selections: &[Selection],
-    committed: &Offsets,
-) -> Result<Vec<TopicPartition>, Failure> {
-    if selections.is_empty() {
-        return Ok(committed.keys().cloned().collect());
-    }
-    selected_partitions(session, selections).await
-}
-
-/// The committed offsets, shifted, but not beyond the log.
-pub(crate) async fn shifted(
-    session: &Session,
+/// The committed offsets, shifted, but not beyond the log. Leaves out the partitions that `ranges` lacks.
+pub(crate) fn shifted(
+    ranges: &BTreeMap<TopicPartition, Range<i64>>,
     partitions: &[TopicPartition],
     committed: &Offsets,
     by: i64,
-) -> Result<Offsets, Failure> {
-    let shifted = session.offset_ranges(partitions).await?.into_iter().map(|(partition, range)| {
+) -> Offsets {
+    let shifted = partitions.iter().filter_map(|partition| {
+        let range = ranges.get(partition)?;
         // Without a committed offset, shift from the beginning.
-        let from = committed.get(&partition).copied().unwrap_or(range.start);
-        (partition, from.saturating_add(by).clamp(range.start, range.end))
+        let from = committed.get(partition).copied().unwrap_or(range.start);
+        Some((partition.clone(), from.saturating_add(by).clamp(range.start, range.end)))
     });
-    Ok(shifted.collect())
+    shifted.collect()
 }
 
 /// Commits offsets for a group without members.

@@ -9,8 +9,8 @@ use millrace_client::{IsolationLevel, LagCache, TopicPartition, units};
 use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
 
-use crate::cluster::groups::offsets::{Offsets, check_members, commit, committed, partitions, shifted};
-use crate::records::position::{Position, Selection};
+use crate::cluster::groups::offsets::{Offsets, check_members, commit, committed, shifted};
+use crate::records::position::{Position, Selection, selected_partitions};
 use crate::records::search::{ranges, warn_of_open_transactions};
 use crate::session::{Session, completion};
 use crate::terminal::failure::Failure;
@@ -84,12 +84,16 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         _ if args.queue => GroupKind::Share,
         _ => GroupKind::Consumer,
     };
-    let committed = committed(session, kind, &args.group).await?;
+    let committed =
+        committed(session, kind, std::slice::from_ref(&args.group)).await?.pop().unwrap_or_default();
     let selections = Vec::from_iter(args.topics.iter().map(|topic| topic.selection.clone()));
-    let mut partitions = partitions(session, &selections, &committed).await?;
+    let mut partitions = match selections.as_slice() {
+        [] => Vec::from_iter(committed.keys().cloned()),
+        selections => selected_partitions(session, selections).await?,
+    };
     let required = Vec::from_iter(args.topics.iter().filter_map(|topic| topic.required.clone()));
     check_required(session, kind, &args.group, &required).await?;
-    check_members(session, kind, &args.group).await?;
+    check_members(session, kind, vec![args.group.clone()]).await?;
     if args.topics.is_empty() && args.shift.is_none() && kind == GroupKind::Consumer {
         partitions.extend(read_from_start(session, &args.group).await?);
     }
@@ -113,7 +117,7 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         origins.insert(partition.clone(), origin);
     }
     let mut targets = match args.shift {
-        Some(by) => shifted(session, &partitions, &origins, by).await?,
+        Some(by) => shifted(&session.offset_ranges(&partitions).await?, &partitions, &origins, by),
         None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
     };
     // A group can still have offsets of a deleted topic.
@@ -170,7 +174,7 @@ async fn check_required(
     }
     let partitions = Vec::from_iter(required.iter().map(|(partition, _)| partition.clone()));
     let logs = session.offset_ranges(&partitions).await?;
-    let committed = committed(session, kind, group).await?;
+    let committed = committed(session, kind, &[group.to_owned()]).await?.pop().unwrap_or_default();
 
     for (partition, offset) in required {
         let Some(log) = logs.get(partition) else {
