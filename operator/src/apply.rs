@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
-use millrace_client::{ClientError, retention_setting};
+use millrace_client::ClientError;
 use millrace_crds::{ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION, TopicOrigin, TopicStatus};
 use millrace_metadata::config::DEAD_LETTER_ENABLE;
 
@@ -35,6 +35,7 @@ use crate::topic::status::StatusInput;
 use crate::topic::{self, ValidatedTopic};
 
 mod diff;
+mod groups;
 mod schemas;
 
 /// How long to wait for the brokers to return a changed topic.
@@ -161,7 +162,7 @@ impl PlannedTopic<'_> {
     fn can_share_requests(&self) -> bool {
         self.plan.changes.iter().all(|change| match change {
             TopicChange::Create(_) => self.topic.restore_from.is_none(),
-            TopicChange::Config(config) => retention_setting(&config.name).is_none(),
+            TopicChange::Config(_) => true,
             TopicChange::Reassign { .. } | TopicChange::AddPartitions { .. } => false,
         })
     }
@@ -176,7 +177,7 @@ pub(crate) struct Applier<'a> {
     /// allow it each time.
     pub reset_offsets: bool,
     pub color: bool,
-    /// Receives the differences of each resource before it changes.
+    /// Receives the differences of each resource. Those of topics and of resets come before the change.
     pub show: &'a (dyn Fn(&str) + Sync),
 }
 
@@ -196,8 +197,8 @@ impl Applier<'_> {
             rows.extend(self.apply_topics(topics).await?);
         }
         rows.extend(self.apply_schemas(&set.schemas).await?);
-        for group in &set.groups {
-            rows.push(self.apply_group(group, set).await?);
+        for groups in set.groups.chunks(BATCH_MAX) {
+            rows.extend(self.apply_groups(groups, set).await?);
         }
         Ok(rows)
     }
@@ -306,12 +307,13 @@ impl Applier<'_> {
         group: &ValidatedGroup,
         set: &ResourceSet,
         observation: &mut Arc<GroupObservation>,
+        diffs: &mut String,
     ) -> Result<(bool, QueueOutcome), ClientError> {
         // Without Kubernetes, it is unknown which configs earlier manifests have set.
         let changes = config::changes(group, &[], &observation.configs);
         let mut outcome = QueueOutcome::default();
         if !changes.is_empty() {
-            (self.show)(&diff::group_configs(&group.id, &changes, self.color));
+            diffs.push_str(&diff::group_configs(&group.id, &changes, self.color));
             outcome.problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
         }
         if outcome.problem.is_some() {
@@ -327,16 +329,16 @@ impl Applier<'_> {
         };
         outcome = queue::set_up(self.monitor, group, observation, &context).await?;
         if let Some(name) = &outcome.created {
-            (self.show)(&format!("topic {name}, for the dead letters of group {}\n", group.id));
+            let _ = writeln!(diffs, "topic {name}, for the dead letters of group {}", group.id);
         }
         if !outcome.changes.is_empty() {
-            (self.show)(&diff::group_configs(&group.id, &outcome.changes, self.color));
+            diffs.push_str(&diff::group_configs(&group.id, &outcome.changes, self.color));
         }
 
         let mut offsets = initialize::start_offsets(self.monitor, group, observation).await?;
         offsets.retain(|partition, _| !outcome.undecided.contains(&partition.topic));
         if !offsets.is_empty() {
-            (self.show)(&diff::offsets(&group.id, observation, &offsets, self.color));
+            diffs.push_str(&diff::offsets(&group.id, observation, &offsets, self.color));
         }
         if !offsets.is_empty() && !self.dry_run {
             let rejection = initialize::apply(self.monitor, group, &offsets, observation).await?;
@@ -346,8 +348,14 @@ impl Applier<'_> {
         Ok((!changes.is_empty() || is_set_up || !offsets.is_empty(), outcome))
     }
 
-    async fn apply_group(&self, group: &ValidatedGroup, set: &ResourceSet) -> Result<Row, ClientError> {
-        let mut observation = self.monitor.group(group.query(), true).await?;
+    /// Adds the differences to `diffs`, so that those of concurrent groups do not mix.
+    async fn apply_group(
+        &self,
+        group: &ValidatedGroup,
+        set: &ResourceSet,
+        mut observation: Arc<GroupObservation>,
+        diffs: &mut String,
+    ) -> Result<Row, ClientError> {
         if let Some(Problem { reason, message }) = unmanageable(group, &observation) {
             let (name, reason) = (group.id.clone(), reason.to_owned());
             return Ok(Row {
@@ -362,7 +370,7 @@ impl Applier<'_> {
         if self.dry_run {
             assume_topics(Arc::make_mut(&mut observation), group, &set.topics);
         }
-        let (mut has_changes, prepared) = self.prepare_group(group, set, &mut observation).await?;
+        let (mut has_changes, prepared) = self.prepare_group(group, set, &mut observation, diffs).await?;
         let state = |observation: &GroupObservation| {
             group
                 .reset
@@ -376,8 +384,10 @@ impl Applier<'_> {
             has_changes = true;
             let admin = self.monitor.admin();
             let offsets = target_offsets(admin, spec, partitions, &observation).await?;
-            (self.show)(&diff::offsets(&group.id, &observation, &offsets, self.color));
+            diffs.push_str(&diff::offsets(&group.id, &observation, &offsets, self.color));
             if !self.dry_run {
+                // Only the output keeps the old offsets, so it must survive an interruption.
+                (self.show)(&std::mem::take(diffs));
                 reset::apply(admin, group, spec, &offsets).await?;
                 observation = self.monitor.group(group.query(), true).await?;
                 reset = if group.is_share {
@@ -393,7 +403,7 @@ impl Applier<'_> {
         }
         if let Some(change) = outcome.change {
             has_changes = true;
-            (self.show)(&diff::group_configs(&group.id, &[change], self.color));
+            diffs.push_str(&diff::group_configs(&group.id, &[change], self.color));
         }
         let problem = prepared.unknown_start(&observation).or(prepared.problem);
         let input = consumer_group::status::StatusInput {

@@ -3,7 +3,7 @@
 use k8s_openapi::jiff::civil::Date;
 use k8s_openapi::jiff::tz::TimeZone;
 use k8s_openapi::jiff::{Timestamp, ToSpan};
-use millrace_client::{Admin, AlterConfigOp, ConfigResource, retention_setting};
+use millrace_client::{AlterConfigOp, ClientError, RecordsAtRisk, retention_setting};
 
 use crate::kafka::connect::error_text;
 use crate::problem::Problem;
@@ -11,9 +11,9 @@ use crate::problem::Problem;
 pub(crate) const WOULD_DELETE_RECORDS: &str = "WouldDeleteRecords";
 
 /// Why these changes of a topic, or of all brokers, have to wait. `confirmed` is the spec's `confirmDeletion`.
+/// `at_risk` runs only without a valid confirmation.
 pub(crate) async fn check(
-    admin: &Admin,
-    resource: &ConfigResource,
+    at_risk: impl Future<Output = Result<Option<RecordsAtRisk>, ClientError>>,
     changes: &[AlterConfigOp],
     confirmed: Option<&str>,
 ) -> Option<Problem> {
@@ -22,7 +22,7 @@ pub(crate) async fn check(
         Some(confirmed) => format!("; its present value {}", why_invalid(confirmed, &needed, today)?),
         None => String::new(),
     };
-    let effect = match admin.records_at_risk(resource, changes).await {
+    let effect = match at_risk.await {
         Ok(records) => format!("would delete {} at once", records?),
         Err(error) => format!("may delete records, which cannot be counted ({})", error_text(&error)),
     };

@@ -120,8 +120,8 @@ impl Observer<'_> {
             }
             Read::Deletion(changes, confirmed) => {
                 let all_brokers = ConfigResource { kind: ResourceKind::Broker, name: String::new() };
-                found.deletion =
-                    Some(retention::check(admin, &all_brokers, &changes, confirmed.as_deref()).await);
+                let at_risk = admin.records_at_risk(&all_brokers, &changes);
+                found.deletion = Some(retention::check(at_risk, &changes, confirmed.as_deref()).await);
             }
             Read::LateBrokers(cas, pods) => {
                 let mut late = [None, None];

@@ -96,7 +96,7 @@ pub(crate) async fn set_up(
     if context.is_young && (stated.is_some() || !observation.missing_topics.is_empty()) {
         unset.remove(DEAD_LETTER_TOPIC);
     } else if let Some(name) = stated.or_else(|| unset.get(DEAD_LETTER_TOPIC).cloned()) {
-        match provide_dead_letters(admin, group, &name, context).await? {
+        match provide_dead_letters(monitor, group, &name, context).await? {
             Ok(is_created) => outcome.created = is_created.then_some(name),
             Err(cause) => {
                 unset.remove(DEAD_LETTER_TOPIC);
@@ -182,7 +182,7 @@ async fn dead_letter_prefix(admin: &Admin) -> Result<String, ClientError> {
 
 /// Returns whether the topic was created. If a Topic describes it, dead letters wait for that.
 async fn provide_dead_letters(
-    admin: &Admin,
+    monitor: &ClusterMonitor,
     group: &ValidatedGroup,
     name: &String,
     context: &QueueContext<'_>,
@@ -193,7 +193,8 @@ async fn provide_dead_letters(
     };
     let value = |configs: &Configs, key: &str| configs.get(key)?.value.clone();
     let mut configs =
-        topics::configs(admin, group.topics.iter().flatten().chain([name]).cloned().collect()).await;
+        topics::configs(monitor.admin(), group.topics.iter().flatten().chain([name]).cloned().collect())
+            .await;
     match configs.remove(name).transpose()?.flatten() {
         Some(own)
             if !value(&own, DEAD_LETTER_ENABLE).is_some_and(|on| on.trim().eq_ignore_ascii_case("true")) =>
@@ -212,10 +213,10 @@ async fn provide_dead_letters(
     // A Topic that adopts it later can have any number of partitions.
     let mut topic = NewTopic { name: name.clone(), num_partitions: Some(1), configs, ..NewTopic::default() };
 
-    let mut created = single_result(admin.create_topics(vec![topic.clone()], context.dry_run).await?);
+    let mut created = monitor.create_topic(topic.clone(), context.dry_run).await;
     if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::INVALID_CONFIG)) {
         topic.configs.retain(|(key, _)| suits_kafka(key));
-        created = single_result(admin.create_topics(vec![topic], context.dry_run).await?);
+        created = monitor.create_topic(topic, context.dry_run).await;
     }
     match created {
         Ok(_) => Ok(Ok(true)),

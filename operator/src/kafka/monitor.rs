@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::{
-    Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, TopicPartition,
+    Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, RecordsAtRisk,
+    TopicPartition,
 };
 use millrace_metadata::config::EARLIEST_TOPICS;
 use millrace_protocol::groups::Verdict;
@@ -129,6 +130,7 @@ pub(crate) struct ClusterMonitor {
     /// The second batcher of each pair only validates.
     create_topics: [Batcher<NewTopic, Result<CreatedTopic, ClientError>>; 2],
     alter_topics: [Batcher<ConfigOperations, Result<(), ClientError>>; 2],
+    count_at_risk: Batcher<ConfigOperations, Result<Option<RecordsAtRisk>, ClientError>>,
     describe_brokers: Batcher<(), Result<Vec<BrokerNode>, ClientError>>,
     observe_groups: Batcher<GroupQuery, Result<GroupObservation, ClientError>>,
     poll_now: Arc<Notify>,
@@ -161,8 +163,8 @@ impl ClusterMonitor {
         let (poll_now, stop) = (Arc::new(Notify::new()), CancellationToken::new());
         let poller = poll::Poller::new(&admin, metrics, Arc::clone(&state), listener);
         tokio::spawn(poller.run(Arc::clone(&poll_now), stop.clone()));
-        let (observer, broker_observer, group_observer) =
-            (admin.clone(), admin.clone(), admin.within(GROUP_TIMEOUT));
+        let (observer, counter, broker_observer, group_observer) =
+            (admin.clone(), admin.clone(), admin.clone(), admin.within(GROUP_TIMEOUT));
         Self {
             observe_topics: Batcher::start(BATCH_MAX, move |names| {
                 let admin = observer.clone();
@@ -181,6 +183,10 @@ impl ClusterMonitor {
                     let admin = admin.clone();
                     async move { topics::alter_all_configs(&admin, changes, validate_only).await }
                 })
+            }),
+            count_at_risk: Batcher::start(BATCH_MAX, move |changes: Vec<ConfigOperations>| {
+                let admin = counter.clone();
+                async move { admin.records_at_risk_by_topic(&changes).await }
             }),
             describe_brokers: Batcher::start(BATCH_MAX, move |calls: Vec<()>| {
                 let admin = broker_observer.clone();
@@ -348,6 +354,15 @@ impl ClusterMonitor {
     ) -> Result<(), ClientError> {
         let batcher = &self.alter_topics[usize::from(validate_only)];
         batcher.call((name.to_owned(), operations)).await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// The records that these changes of a topic would delete at once.
+    pub(crate) async fn records_at_risk(
+        &self,
+        name: &str,
+        operations: Vec<AlterConfigOp>,
+    ) -> Result<Option<RecordsAtRisk>, ClientError> {
+        self.count_at_risk.call((name.to_owned(), operations)).await.unwrap_or(Err(ClientError::Closed))
     }
 
     /// Monitors a group from now on. Returns the last observation, or a new one if `fresh` is set or there is

@@ -11,6 +11,7 @@ use millrace_crds::{ConsumerGroupStatus, TopicOrigin};
 use millrace_protocol::ErrorCode;
 use millrace_tests::{Millrace, free_port, requests_during, until};
 
+use super::apply::row;
 use super::fixture::{self, Fixture};
 use crate::broker_cluster::observe::brokers::min_insync_replicas;
 use crate::consumer_group::reset::{self, ResetState, status_before, target_offsets};
@@ -213,6 +214,79 @@ fn apply_needs_few_requests_for_a_hundred_topics() {
         assert!(sent[api] > 0 && sent.values().all(|count| *count < 60), "{sent:?}");
         assert_eq!(cluster.configs("topic-99"), [format!("max.message.bytes={bytes}")]);
     }
+}
+
+#[test]
+fn apply_needs_few_requests_to_count_the_records_of_a_hundred_topics() {
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let broker = Millrace::start(&[&format!("http.listen={http}")]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    let write = |config: fn(u32) -> &'static str| {
+        let manifests = (0..100).map(|number| {
+            let spec = format!("partitions: 1, config: {{{}}}", config(number));
+            fixture::topic(&format!("topic-{number}"), &spec)
+        });
+        cluster.write(&manifests.collect::<String>());
+    };
+    write(|_| "retention.ms: -1");
+    assert_eq!(cluster.apply(&[]).code, 0);
+    for (topic, records) in [("topic-10", 3), ("topic-20", 5), ("topic-30", 7)] {
+        cluster.produce(topic, 0, records);
+    }
+
+    write(|number| match number {
+        10 => "retention.ms: 0",
+        20 => "retention.ms: -1, retention.bytes: 0",
+        _ => "retention.ms: 3600000",
+    });
+    let (output, sent) = requests_during(http, || cluster.apply(&[]));
+    assert!(row(&output, "topic-10").contains("up to 3 records of topic-10"), "{}", output.out);
+    assert!(row(&output, "topic-20").contains("up to 5 records of topic-20"), "{}", output.out);
+    assert_eq!(output.out.matches("WouldDeleteRecords").count(), 2, "{}", output.out);
+    assert_eq!(cluster.configs("topic-10"), ["retention.ms=-1"]);
+    assert_eq!(cluster.configs("topic-30"), ["retention.ms=3600000"]);
+    assert!(sent["ListOffsets"] > 0 && sent.values().all(|count| *count < 60), "{sent:?}");
+}
+
+#[test]
+fn apply_needs_few_requests_for_a_hundred_groups() {
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let broker = Millrace::start(&[&format!("http.listen={http}")]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    cluster.create("shared", 1);
+    cluster.produce("shared", 0, 5);
+    let ids = Vec::from_iter((0..100).map(|number| format!("group-{number}")));
+    for id in &ids {
+        cluster.commit(id, "shared", 0, 2);
+    }
+    cluster.write(&ids.iter().map(|id| fixture::group(id, "topics: [shared]")).collect::<String>());
+
+    let changed = cluster.apply(&[]);
+    let shown = changed.out.lines().filter_map(|line| line.strip_prefix("configs of group "));
+    assert_eq!(Vec::from_iter(shown), ids, "{}{}", changed.out, changed.err);
+
+    let (output, sent) = requests_during(http, || cluster.apply(&[]));
+    assert_eq!(output.out.matches("0 members, 3 records").count(), ids.len(), "{}{}", output.out, output.err);
+    assert!(sent["OffsetFetch"] > 0 && sent.values().all(|count| *count < 60), "{sent:?}");
+}
+
+#[test]
+fn apply_creates_dead_letter_topics_before_later_groups_use_them() {
+    let broker = Millrace::start(&[]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    cluster.create("jobs", 1);
+    let groups = [
+        ("first", "type: Share, topics: [jobs], deadLetterTopic: dlq.all"),
+        ("second", "type: Share, topics: [jobs], deadLetterTopic: dlq.all"),
+        ("own", "type: Share, topics: [jobs]"),
+        ("audit", "topics: [dlq.all, dlq.own]"),
+    ];
+    cluster.write(&groups.map(|(id, spec)| fixture::group(id, spec)).concat());
+
+    let output = cluster.apply(&[]);
+    assert_eq!(output.code, 0, "{}{}", output.out, output.err);
+    assert!(output.out.contains("topic dlq.all, for the dead letters of group first"), "{}", output.out);
+    assert!(row(&output, "audit").contains("0 members, 0 records"), "{}", output.out);
 }
 
 #[test]

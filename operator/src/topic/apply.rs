@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_client::{Admin, BrokerNode, ClientError, NewTopic, retention_setting};
+use millrace_client::{BrokerNode, ClientError, NewTopic, retention_setting};
 use millrace_crds::TopicOrigin;
 use millrace_protocol::ErrorCode;
 
@@ -137,8 +137,7 @@ impl Attempt<'_> {
                 TopicChange::Config(change) => configs.push(change.clone()),
             }
         }
-        let admin = self.monitor.admin();
-        self.outcome.problems.extend(withhold_deletion(admin, self.topic, &mut configs).await);
+        self.outcome.problems.extend(withhold_deletion(self.monitor, self.topic, &mut configs).await);
         if !configs.is_empty() {
             let operations = configs.iter().map(ConfigChange::operation).collect();
             let result = self.monitor.alter_topic(&self.topic.name, operations, false).await;
@@ -149,7 +148,7 @@ impl Attempt<'_> {
         let has_policy =
             plan.changes.iter().filter(is_policy).all(|change| self.outcome.applied.contains(change));
         if let Some((to, change)) = growth.filter(|_| has_policy) {
-            match admin.grow_topic(&self.topic.growth_to(to), false).await {
+            match self.monitor.admin().grow_topic(&self.topic.growth_to(to), false).await {
                 Ok(_) => self.outcome.applied.push(change.clone()),
                 Err(error) => {
                     self.outcome.problems.push(Problem::from_refusal(error, self.topic.is_of_tenant)?);
@@ -224,13 +223,16 @@ impl Attempt<'_> {
 
 /// Takes the changes of retention and compaction out of `configs` if they need a confirmation, and says so.
 async fn withhold_deletion(
-    admin: &Admin,
+    monitor: &ClusterMonitor,
     topic: &ValidatedTopic,
     configs: &mut Vec<ConfigChange>,
 ) -> Option<Problem> {
-    let (resource, confirmed) = (topics::topic_resource(&topic.name), topic.confirm_deletion.as_deref());
+    if configs.iter().all(|change| retention_setting(&change.name).is_none()) {
+        return None;
+    }
     let operations = Vec::from_iter(configs.iter().map(ConfigChange::operation));
-    let problem = retention::check(admin, &resource, &operations, confirmed).await?;
+    let at_risk = monitor.records_at_risk(&topic.name, operations.clone());
+    let problem = retention::check(at_risk, &operations, topic.confirm_deletion.as_deref()).await?;
     configs.retain(|change| retention_setting(&change.name).is_none());
     Some(problem)
 }
@@ -268,7 +270,7 @@ pub(crate) async fn rejections(
             TopicChange::Config(change) => configs.push(change.clone()),
         }
     }
-    let withheld = withhold_deletion(admin, wanted, &mut configs).await;
+    let withheld = withhold_deletion(monitor, wanted, &mut configs).await;
     if !configs.is_empty() {
         let operations = configs.iter().map(ConfigChange::operation).collect();
         results.push(monitor.alter_topic(&wanted.name, operations, true).await);

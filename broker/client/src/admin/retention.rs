@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures_util::future::try_join3;
 use millrace_protocol::ErrorCode;
 
 use super::Admin;
@@ -14,6 +14,7 @@ use super::types::{
 use crate::cluster::TopicScope;
 use crate::error::ClientError;
 use crate::topic_partition::{IsolationLevel, TopicPartition};
+use crate::units::now_ms;
 
 /// The retention of a topic for which nobody has set one.
 pub const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
@@ -41,10 +42,23 @@ pub fn retention_in_ms(name: &str, value: &str) -> Option<i64> {
     Some(value.trim().parse::<i64>().ok()?.saturating_mul(unit).max(-1))
 }
 
+/// The records that a change would delete in each topic, or why they cannot be counted.
+type Counts = BTreeMap<String, Result<i64, ClientError>>;
+
 /// The records that a change would delete. It is an upper limit: brokers delete only whole segments, and compaction keeps the last
 /// record of each key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsAtRisk(BTreeMap<String, i64>);
+
+impl RecordsAtRisk {
+    fn new(counts: Counts) -> Result<Option<Self>, ClientError> {
+        let mut at_risk = BTreeMap::new();
+        for (topic, records) in counts {
+            at_risk.extend(Some(records?).filter(|records| *records > 0).map(|records| (topic, records)));
+        }
+        Ok((!at_risk.is_empty()).then_some(Self(at_risk)))
+    }
+}
 
 impl fmt::Display for RecordsAtRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -121,6 +135,25 @@ struct Cut {
     bytes: Option<i64>,
 }
 
+impl Cut {
+    /// The first offset that the limit of age keeps.
+    fn first_kept(self, now_ms: i64) -> OffsetSpec {
+        match self.age_ms {
+            None => OffsetSpec::Earliest,
+            // Compaction without a lag also takes records from the future.
+            Some(0) => OffsetSpec::Latest,
+            Some(age_ms) => OffsetSpec::Timestamp((now_ms - age_ms).max(0)),
+        }
+    }
+}
+
+/// A partition whose limits become stricter.
+struct CutPartition {
+    name: TopicPartition,
+    cut: Cut,
+    is_tiered: bool,
+}
+
 fn cut(before: &Retention, after: &Retention) -> Cut {
     let stricter = |before: Option<i64>, after: Option<i64>| {
         after.filter(|after| before.is_none_or(|before| *after < before))
@@ -170,82 +203,119 @@ impl Admin {
             }
         };
 
-        let (mut counts, mut sizes) = (BTreeMap::new(), None);
+        let topics = Vec::from_iter(topics.into_iter().map(|topic| (topic, changes.to_vec())));
+        RecordsAtRisk::new(self.count_at_risk(level, &topics).await?)
+    }
+
+    /// Like [`Admin::records_at_risk`] for several topics, each with its own changes. The results are in the same order.
+    pub async fn records_at_risk_by_topic(
+        &self,
+        topics: &[(String, Vec<AlterConfigOp>)],
+    ) -> Vec<Result<Option<RecordsAtRisk>, ClientError>> {
+        let counts = self.count_at_risk(ConfigSource::DynamicTopic, topics).await;
+        let results = topics.iter().map(|(topic, _)| {
+            let records = counts.as_ref().map_err(Clone::clone)?.get(topic).cloned().unwrap_or(Ok(0));
+            RecordsAtRisk::new(Counts::from([(topic.clone(), records)]))
+        });
+        results.collect()
+    }
+
+    /// Leaves out the topics that do not exist, or whose limits do not become stricter.
+    async fn count_at_risk(
+        &self,
+        level: ConfigSource,
+        topics: &[(String, Vec<AlterConfigOp>)],
+    ) -> Result<Counts, ClientError> {
+        let (mut counts, mut names, mut cuts) = (Counts::new(), Vec::new(), Vec::new());
         for topics in topics.chunks(DESCRIBED_MAX) {
-            let resources =
-                topics.iter().map(|name| ConfigResource { kind: ResourceKind::Topic, name: name.clone() });
+            let resources = Vec::from_iter(
+                topics
+                    .iter()
+                    .map(|(name, _)| ConfigResource { kind: ResourceKind::Topic, name: name.clone() }),
+            );
             let options = DescribeConfigsOptions { synonyms: true, documentation: false };
-            for (topic, entries) in self.describe_configs(resources.collect(), options).await? {
+            let described = self.describe_configs(resources, options).await?;
+            for ((topic, changes), (_, entries)) in topics.iter().zip(described) {
                 let entries = match entries {
+                    Ok(entries) => entries,
                     Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
-                    entries => entries?,
+                    Err(error) => {
+                        counts.insert(topic.clone(), Err(error));
+                        continue;
+                    }
                 };
                 let cut =
                     cut(&Retention::new(&entries, level, &[]), &Retention::new(&entries, level, changes));
-                if cut == Cut::default() {
-                    continue;
-                }
-                if cut.bytes.is_some() && sizes.is_none() {
-                    // Only administrators of the cluster may read the sizes.
-                    let brokers = self.describe_cluster().await?.brokers;
-                    sizes = Some(self.sizes(&brokers).await.unwrap_or_default().partitions);
-                }
-                // The brokers report only the local part of a tiered topic.
                 let is_tiered = entries.iter().any(|entry| {
                     entry.name == "remote.storage.enable" && entry.value.as_deref() == Some("true")
                 });
-                let records = self.count_cut(&topic.name, cut, sizes.as_ref().filter(|_| !is_tiered)).await?;
-                counts.extend((records > 0).then_some((topic.name, records)));
+                if cut != Cut::default() {
+                    names.push(topic.clone());
+                    cuts.push((cut, is_tiered));
+                }
             }
         }
-        Ok((!counts.is_empty()).then_some(RecordsAtRisk(counts)))
-    }
 
-    async fn count_cut(
-        &self,
-        topic: &str,
-        cut: Cut,
-        sizes: Option<&BTreeMap<TopicPartition, i64>>,
-    ) -> Result<i64, ClientError> {
         let mut partitions = Vec::new();
-        for (_, view) in self.describe_topics(vec![topic.to_owned()]).await? {
-            let view = view?;
-            partitions.extend(view.partitions.iter().map(|one| TopicPartition::new(topic, one.partition)));
-        }
-        let starts = self.offsets_at(&partitions, OffsetSpec::Earliest).await?;
-        let ends = self.offsets_at(&partitions, OffsetSpec::Latest).await?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
-        let first_kept = match cut.age_ms {
-            None => starts.clone(),
-            // Compaction without a lag also takes records from the future.
-            Some(0) => ends.clone(),
-            Some(age_ms) => {
-                self.offsets_at(&partitions, OffsetSpec::Timestamp((now_ms - age_ms).max(0))).await?
+        for ((topic, view), (cut, is_tiered)) in self.describe_topics(names).await?.into_iter().zip(cuts) {
+            match view {
+                Ok(view) => partitions.extend(view.partitions.iter().map(|partition| CutPartition {
+                    name: TopicPartition::new(topic.as_str(), partition.partition),
+                    cut,
+                    is_tiered,
+                })),
+                Err(error) => drop(counts.insert(topic, Err(error))),
             }
-        };
-        let counts = partitions.iter().map(|partition| {
-            let (start, end) = (*starts.get(partition)?, *ends.get(partition)?);
-            let too_old = first_kept.get(partition).unwrap_or(&end) - start;
-            let size = sizes.and_then(|sizes| sizes.get(partition).copied());
-            Some(too_old.max(cut.bytes.map_or(0, |limit| beyond_size(end - start, size, limit))))
-        });
-        Ok(counts.flatten().sum())
+        }
+
+        let records = self.count_cuts(&partitions).await?;
+        for (partition, records) in partitions.iter().zip(records) {
+            let sum = counts.entry(partition.name.topic.to_string()).or_insert(Ok(0));
+            *sum = sum.clone().and_then(|sum| Ok(sum + records?));
+        }
+        Ok(counts)
     }
 
-    /// Leaves out the partitions that have no such offset.
-    async fn offsets_at(
+    /// The records beyond the limits of each partition, in the same order.
+    async fn count_cuts(
         &self,
-        partitions: &[TopicPartition],
-        spec: OffsetSpec,
-    ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let requests = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        let mut offsets = BTreeMap::new();
-        for (partition, listed) in self.list_offsets(requests, IsolationLevel::ReadUncommitted).await? {
-            offsets
-                .extend(Some(listed?.offset).filter(|offset| *offset >= 0).map(|offset| (partition, offset)));
+        partitions: &[CutPartition],
+    ) -> Result<Vec<Result<i64, ClientError>>, ClientError> {
+        if partitions.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(offsets)
+        let mut sizes = BTreeMap::new();
+        if partitions.iter().any(|partition| partition.cut.bytes.is_some()) {
+            // Only administrators of the cluster may read the sizes.
+            let brokers = self.describe_cluster().await?.brokers;
+            sizes = self.sizes(&brokers).await.unwrap_or_default().partitions;
+        }
+
+        let now_ms = now_ms();
+        let list = |spec: Option<OffsetSpec>| {
+            let specs = partitions
+                .iter()
+                .map(|partition| (partition.name.clone(), spec.unwrap_or(partition.cut.first_kept(now_ms))));
+            self.list_offsets(specs.collect(), IsolationLevel::ReadUncommitted)
+        };
+        let (starts, ends, first_kept) =
+            try_join3(list(Some(OffsetSpec::Earliest)), list(Some(OffsetSpec::Latest)), list(None)).await?;
+
+        let counts = partitions.iter().zip(starts).zip(ends).zip(first_kept).map(
+            |(((partition, (_, start)), (_, end)), (_, first_kept))| -> Result<i64, ClientError> {
+                let (start, end, first_kept) = (start?.offset, end?.offset, first_kept?.offset);
+                let too_old = match partition.cut.age_ms {
+                    None => 0,
+                    // All records are older.
+                    Some(_) if first_kept < 0 => end - start,
+                    Some(_) => first_kept - start,
+                };
+                // The brokers report only the local part of a tiered topic.
+                let size = sizes.get(&partition.name).copied().filter(|_| !partition.is_tiered);
+                Ok(too_old.max(partition.cut.bytes.map_or(0, |limit| beyond_size(end - start, size, limit))))
+            },
+        );
+        Ok(counts.collect())
     }
 }
 
