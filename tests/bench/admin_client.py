@@ -13,7 +13,14 @@ from confluent_kafka import (
     TopicCollection,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewTopic,
+    OffsetSpec,
+)
 
 SETTINGS = {"bootstrap.servers": sys.argv[1], "socket.nagle.disable": True}
 
@@ -71,7 +78,41 @@ def create(names: list[str]) -> None:
         print(name)
 
 
-JOBS = {"describe": lambda names: offsets(names, with_configs=True), "offsets": offsets, "search": search, "groups": groups, "create": create}
+def retention(words: list[str]) -> None:
+    """The first word is the new `retention.ms`. Unlike `apply`, this does not count the records that it deletes."""
+    value, *names = words
+    admin = AdminClient(SETTINGS)
+    for future in admin.describe_configs([ConfigResource("topic", name) for name in names]).values():
+        future.result()
+    change = ConfigEntry("retention.ms", value, incremental_operation=AlterConfigOpType.SET)
+    for topic, future in admin.incremental_alter_configs([ConfigResource("topic", name, incremental_configs=[change]) for name in names]).items():
+        future.result()
+        print(topic.name)
+
+
+def reset(_names: list[str]) -> None:
+    admin = AdminClient(SETTINGS)
+    names = [group.group_id for group in admin.list_consumer_groups().result().valid]
+    futures = [admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])[name] for name in names]
+    commits = [[(commit.topic, commit.partition) for commit in future.result().topic_partitions] for future in futures]
+    first = list_offsets(admin, {partition for group in commits for partition in group}, OffsetSpec.earliest())
+    changes = [
+        ConsumerGroupTopicPartitions(name, [TopicPartition(*partition, first[partition]) for partition in group])
+        for name, group in zip(names, commits, strict=True)
+    ]
+    for future in [admin.alter_consumer_group_offsets([change])[change.group_id] for change in changes]:
+        print(future.result().group_id)
+
+
+JOBS = {
+    "describe": lambda names: offsets(names, with_configs=True),
+    "offsets": offsets,
+    "search": search,
+    "groups": groups,
+    "create": create,
+    "retention": retention,
+    "reset": reset,
+}
 
 if __name__ == "__main__":
     JOBS[sys.argv[2]](sys.argv[3:])

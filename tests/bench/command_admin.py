@@ -2,12 +2,13 @@
 
 import functools
 import itertools
+import json
 import signal
 import struct
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import compare
@@ -89,11 +90,26 @@ def list_more_groups(broker: Broker) -> tuple[Run, Run]:
     return lambda: run("many"), lambda: run("few")
 
 
-def manifests(broker: Broker, topics: Sequence[str]) -> Path:
-    path = broker.directory / "topics.yaml"
-    manifest = "---\napiVersion: millrace.dev/v1alpha1\nkind: Topic\nmetadata:\n  name: {}\nspec:\n  clusterRef:\n    name: main\n  partitions: 1\n"
-    path.write_text("".join(map(manifest.format, topics)))
+def reset_groups(broker: Broker) -> tuple[Run, Run]:
+    commit(broker, names("billing", GROUPS), fill(broker, GROUPS))
+    tool = broker.directory / "kafka-consumer-groups"
+    tool.symlink_to(broker.program)
+    words = ["--reset-offsets", "--all-groups", "--all-topics", "--to-earliest", "--execute"]
+    return (
+        lambda: checked(timed(tool, "--bootstrap-server", broker.distant, *words), "billing-", GROUPS).wall_ms,
+        lambda: checked(peer(broker.distant, "reset"), "billing-", GROUPS).wall_ms,
+    )
+
+
+def write_manifests(broker: Broker, kind: str, specs: Mapping[str, Mapping[str, object]]) -> Path:
+    path = broker.directory / "manifests.yaml"
+    manifest = "---\napiVersion: millrace.dev/v1alpha1\nkind: {}\nmetadata:\n  name: {}\nspec: {}\n"
+    path.write_text("".join(manifest.format(kind, name, json.dumps({"clusterRef": {"name": "main"}, **spec})) for name, spec in specs.items()))
     return path
+
+
+def manifests(broker: Broker, topics: Sequence[str], **spec: object) -> Path:
+    return write_manifests(broker, "Topic", {topic: {"partitions": 1, **spec} for topic in topics})
 
 
 def apply(broker: Broker) -> tuple[Run, Run]:
@@ -104,6 +120,29 @@ def apply(broker: Broker) -> tuple[Run, Run]:
         return checked(took, "1 partitions, 1 replicas", MANIFESTS).wall_ms
 
     return run, lambda: checked(peer(broker.distant, "create", next(batches)), "new-", MANIFESTS).wall_ms
+
+
+def apply_retention(broker: Broker) -> tuple[Run, Run]:
+    topics = fill(broker, MANIFESTS)
+    # Each retention is shorter than the last one, so `apply` has to count the records that are older.
+    times_ms = itertools.count(86_400_000, -1000)
+
+    def run() -> float:
+        path = manifests(broker, topics, config={"retention.ms": next(times_ms)})
+        return checked(timed(broker.program, "apply", "--yes", "-f", path, "-b", broker.distant), "1 partitions, 1 replicas", MANIFESTS).wall_ms
+
+    return run, lambda: checked(peer(broker.distant, "retention", [str(next(times_ms)), *topics]), "orders-", MANIFESTS).wall_ms
+
+
+def apply_groups(broker: Broker) -> tuple[Run, Run]:
+    groups, topics = names("billing", GROUPS), fill(broker, GROUPS)
+    commit(broker, groups, topics)
+    path = write_manifests(broker, "ConsumerGroup", {group: {"topics": [topic]} for group, topic in zip(groups, topics, strict=True)})
+    broker.millrace("apply", "--yes", "-f", path)
+    return (
+        lambda: checked(timed(broker.program, "apply", "--yes", "-f", path, "-b", broker.distant), "0 members", GROUPS).wall_ms,
+        lambda: checked(peer(broker.distant, "groups"), "billing-", GROUPS).wall_ms,
+    )
 
 
 def apply_more(broker: Broker) -> tuple[Run, Run]:
@@ -137,7 +176,10 @@ CASES = {
     "offsets": Case(f"`offsets` of {TOPICS} topics, {DISTANT}", ADMIN_CLIENT, 2, functools.partial(read_topics, "offsets", ["offsets"])),
     "search": Case(f"a search in {TOPICS} topics, {DISTANT}", ADMIN_CLIENT, 3, functools.partial(read_topics, "search", SEARCH)),
     "groups": Case(f"`groups list` of {GROUPS} groups that lag, {DISTANT}", ADMIN_CLIENT, 2, list_groups),
+    "reset": Case(f"`kafka-consumer-groups --reset-offsets` of {GROUPS} groups, {DISTANT}", ADMIN_CLIENT, 2, reset_groups),
     "apply": Case(f"`apply` of {MANIFESTS} new Topics, {DISTANT}", ADMIN_CLIENT, 3, apply, needs_operator=True),
+    "apply-retention": Case(f"`apply` of a shorter retention to {MANIFESTS} Topics, {DISTANT}", ADMIN_CLIENT, 3, apply_retention, needs_operator=True),
+    "apply-groups": Case(f"`apply` of {GROUPS} unchanged ConsumerGroups, {DISTANT}", ADMIN_CLIENT, 3, apply_groups, needs_operator=True),
     "more-manifests": Case(f"`apply --dry-run` of {10 * TOPICS:,} Topics, CPU time", f"{TOPICS} Topics", 10, apply_more, needs_operator=True),
     "more-groups": Case(f"`groups list` of {30 * GROUPS:,} groups, CPU time", f"{GROUPS} groups", 30, list_more_groups),
     "dev": Case("Ctrl-C of `dev` with three brokers", "one broker", None, stop_dev),
