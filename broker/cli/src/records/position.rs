@@ -127,11 +127,17 @@ impl Position {
         session: &Session,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+        let ranges = session.offset_ranges(partitions).await?;
         let found = match self {
-            Self::Time(ms) => session.offsets(partitions, OffsetSpec::Timestamp(ms)).await?,
+            // A failed lookup must not count as "all records are older", which skips to the end.
+            Self::Time(ms) => {
+                let partitions = Vec::from_iter(ranges.keys().cloned());
+                lookup(session, &partitions, OffsetSpec::Timestamp(ms), IsolationLevel::ReadUncommitted)
+                    .await?
+            }
             _ => BTreeMap::new(),
         };
-        let offsets = session.offset_ranges(partitions).await?.into_iter().map(|(partition, range)| {
+        let offsets = ranges.into_iter().map(|(partition, range)| {
             let offset = self.within(&range, found.get(&partition).copied());
             (partition, offset)
         });
