@@ -147,7 +147,7 @@ pub(super) async fn reset_offsets(
     Ok(())
 }
 
-/// Stops after a batch with a failure, which names the groups that have changed.
+/// Stops after a batch with a failure.
 async fn commit_all(
     session: &Session,
     kind: GroupKind,
@@ -161,22 +161,28 @@ async fn commit_all(
         }
         let results = join_all(commits).await;
 
-        let mut failed = None;
+        let mut failed = Vec::new();
         for (&(group, _), result) in batch.iter().zip(results) {
             match result {
                 Ok(()) => reset.push(group.as_str()),
-                Err(failure) => failed = failed.or(Some((group, failure))),
+                Err(failure) if plan.len() == 1 => return Err(failure),
+                Err(failure) => failed.push((group.as_str(), failure)),
             }
         }
-        if let Some((group, mut failure)) = failed {
-            if !reset.is_empty() {
-                let reset = reset.join(", ");
-                failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
-            }
-            return Err(failure);
-        }
+        check_commits(&failed, &reset)?;
     }
     Ok(())
+}
+
+/// Names each group that has failed or changed, because a repeated `--shift-by` would shift a group twice.
+fn check_commits(failed: &[(&str, Failure)], reset: &[&str]) -> Result<(), Failure> {
+    let Some((_, first)) = failed.first() else { return Ok(()) };
+    let mut parts =
+        Vec::from_iter(failed.iter().map(|(group, failure)| format!("group '{group}': {}", failure.message)));
+    if !reset.is_empty() {
+        parts.push(format!("already reset: {}", reset.join(", ")));
+    }
+    Err(Failure { message: parts.join("; "), ..first.clone() })
 }
 
 /// The new offsets of each group. The groups share the requests.
@@ -242,5 +248,16 @@ mod tests {
         assert_eq!(parse_time("2026-01-31T12:00:00.000"), Ok(1_769_860_800_000));
         assert_eq!(parse_time("2026-01-31T12:00:00.000+01:00"), Ok(1_769_857_200_000));
         assert!(parse_time("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_failed_reset_names_each_failed_and_changed_group() {
+        let failed = [("a", Failure::new("denied")), ("c", Failure::new("timed out"))];
+        assert_eq!(check_commits(&[], &["b"]), Ok(()));
+        assert_eq!(check_commits(&failed[..1], &[]), Err(Failure::new("group 'a': denied")));
+        assert_eq!(
+            check_commits(&failed, &["b", "d"]),
+            Err(Failure::new("group 'a': denied; group 'c': timed out; already reset: b, d"))
+        );
     }
 }
