@@ -197,7 +197,12 @@ impl Applier<'_> {
             rows.extend(self.apply_topics(topics).await?);
         }
         rows.extend(self.apply_schemas(&set.schemas).await?);
-        for groups in set.groups.chunks(BATCH_MAX) {
+
+        // A reset needs a current observation, and must not start after another group has failed.
+        let is_reset = |group: &ValidatedGroup| self.reset_offsets && !self.dry_run && group.reset.is_some();
+        let runs = set.groups.chunk_by(|one, next| !is_reset(one) && !is_reset(next));
+        let batches = Vec::from_iter(runs.flat_map(|groups| groups.chunks(BATCH_MAX)));
+        for groups in batches {
             rows.extend(self.apply_groups(groups, set).await?);
         }
         Ok(rows)

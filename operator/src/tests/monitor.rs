@@ -271,6 +271,26 @@ fn apply_needs_few_requests_for_a_hundred_groups() {
 }
 
 #[test]
+fn apply_resets_offsets_between_the_earlier_and_the_later_groups() {
+    let broker = Millrace::start(&[]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    cluster.create("shared", 1);
+    cluster.produce("shared", 0, 5);
+    let reset = "topics: [shared], offsetReset: {id: a, to: {position: Earliest}}";
+    let groups = [("first", "topics: [shared]"), ("second", reset), ("third", "topics: [shared]")];
+    for (id, _) in groups {
+        cluster.commit(id, "shared", 0, 2);
+    }
+    cluster.write(&groups.map(|(id, spec)| fixture::group(id, spec)).concat());
+
+    let output = cluster.apply(&["--reset-offsets"]);
+    let titles = ["configs of group first", "committed offsets of group second", "configs of group third"];
+    let shown = Vec::from_iter(output.out.lines().filter(|line| titles.contains(line)));
+    assert_eq!(shown, titles, "{}{}", output.out, output.err);
+    assert_eq!(cluster.committed("second", "shared"), [0]);
+}
+
+#[test]
 fn apply_creates_dead_letter_topics_before_later_groups_use_them() {
     let broker = Millrace::start(&[]);
     let cluster = Fixture::new(&broker.address.to_string());
