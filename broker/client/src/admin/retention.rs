@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use futures_util::future::try_join3;
-use millrace_protocol::ErrorCode;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::Admin;
 use super::types::{
     AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions, OffsetSpec,
     ResourceKind,
 };
-use crate::cluster::TopicScope;
+use crate::cluster::{TopicScope, TopicView};
 use crate::error::ClientError;
 use crate::topic_partition::{IsolationLevel, TopicPartition};
 use crate::units::now_ms;
@@ -179,6 +179,15 @@ fn beyond_size(records: i64, size: Option<i64>, limit: i64) -> i64 {
     i64::try_from(kept).map_or(0, |kept| (records - kept).max(0))
 }
 
+/// A request for a partition without a leader would delay the counts of all other topics until its time limit.
+fn require_leaders(topic: TopicView) -> Result<TopicView, ClientError> {
+    let Some(leaderless) = topic.partitions.iter().find(|partition| partition.leader.is_none()) else {
+        return Ok(topic);
+    };
+    let partition = TopicPartition::new(&*topic.name, leaderless.partition);
+    Err(ClientError::api(ApiKey::Metadata, ErrorCode::LEADER_NOT_AVAILABLE, partition.to_string()))
+}
+
 impl Admin {
     /// The records that these changes of a topic, or of the brokers' defaults, would delete at the next check.
     ///
@@ -258,7 +267,7 @@ impl Admin {
 
         let mut partitions = Vec::new();
         for ((topic, view), (cut, is_tiered)) in self.describe_topics(names).await?.into_iter().zip(cuts) {
-            match view {
+            match view.and_then(require_leaders) {
                 Ok(view) => partitions.extend(view.partitions.iter().map(|partition| CutPartition {
                     name: TopicPartition::new(topic.as_str(), partition.partition),
                     cut,
@@ -321,7 +330,10 @@ impl Admin {
 
 #[cfg(test)]
 mod tests {
+    use millrace_protocol::Uuid;
+
     use super::*;
+    use crate::cluster::PartitionView;
 
     /// The limits that become stricter between two lists of `KEY=VALUE`.
     fn stricter(before: &'static str, after: &'static str) -> (Option<i64>, Option<i64>) {
@@ -354,6 +366,31 @@ mod tests {
         assert_eq!(stricter("cleanup.policy=compact", "retention.ms=-1"), (None, None));
         let lag = "cleanup.policy=compact min.compaction.lag.ms=50";
         assert_eq!((stricter("", lag).0, stricter(lag, "cleanup.policy=compact").0), (Some(50), Some(0)));
+    }
+
+    #[test]
+    fn a_topic_with_a_leaderless_partition_is_not_counted() {
+        let error = |leaders: [Option<i32>; 2]| {
+            let partitions = (0..).zip(leaders).map(|(partition, leader)| PartitionView {
+                partition,
+                leader,
+                leader_epoch: None,
+                replicas: vec![1],
+                isr: vec![1],
+                offline: Vec::new(),
+                error: ErrorCode::NONE,
+            });
+            let topic = TopicView {
+                name: "orders".into(),
+                id: Uuid::default(),
+                is_internal: false,
+                error: ErrorCode::NONE,
+                partitions: partitions.collect(),
+            };
+            require_leaders(topic).err().and_then(|error| error.code())
+        };
+        assert_eq!(error([Some(1), Some(1)]), None);
+        assert_eq!(error([Some(1), None]), Some(ErrorCode::LEADER_NOT_AVAILABLE));
     }
 
     #[test]
