@@ -174,6 +174,7 @@ impl ObjectStates {
         let newest = self.get(K::KIND, &ObjectKey::of(watched)).newest;
         let newer = newest.filter(|newest| Some(newest.version) > version(watched));
         let newer: Option<K> = newer.and_then(|newer| serde_json::from_str(&newer.json).ok());
+        let newer = newer.filter(|newer| newer.meta().uid == watched.meta().uid);
         newer.as_ref().unwrap_or(watched).status().cloned().unwrap_or_default()
     }
 }
@@ -232,6 +233,10 @@ mod tests {
         states.received(&topic(13, 3), Source::Watch);
         states.received(&topic(12, 2), Source::Write);
         assert_eq!(current(11), Some(3));
+
+        let mut predecessor = topic(9, 0).parse().0.unwrap();
+        predecessor.metadata.uid = Some("deleted".into());
+        assert_eq!(states.current_status(&predecessor).partitions, Some(0));
     }
 
     #[test]
