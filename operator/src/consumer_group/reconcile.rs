@@ -507,7 +507,9 @@ impl EntityReconciler<'_, ConsumerGroup> {
             failure = self.observe_target(workload, &mut observed).await;
             // A watch can lag, so only a new reading may change the replicas.
             let mut trial = self.with_memory(|memory| memory.clone());
-            if plan::decide(&observed, &mut trial, now).change().is_some() {
+            if plan::decide(&observed, &mut trial, now).change().is_some()
+                && !self.context.workloads.was_read_since(workload, now.instant)
+            {
                 self.context.workloads.forget(workload);
                 failure = self.observe_target(workload, &mut observed).await;
             }

@@ -56,6 +56,8 @@ impl fmt::Display for Workload {
 pub(super) struct Size {
     /// Tells the workload from an earlier one with its name.
     pub(super) uid: Option<String>,
+    /// The resource version of the workload.
+    pub(super) version: Option<String>,
     pub(super) replicas: i32,
     /// The label selector of its pods.
     pub(super) selector: Option<String>,
@@ -73,6 +75,7 @@ pub(super) async fn size(client: &Client, workload: &Workload) -> Result<Size, R
 
     Ok(Size {
         uid: scale.metadata.uid,
+        version: scale.metadata.resource_version,
         replicas: scale.spec.and_then(|spec| spec.replicas).unwrap_or(0),
         selector,
     })

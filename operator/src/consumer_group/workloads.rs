@@ -1,13 +1,13 @@
 //! Remembers the size and the pods of each scaled workload until a watch reports a change, so that an idle group causes no
 //! request. The scale subresource cannot be watched, so the watches follow the metadata of workloads and pods.
 //!
-//! While a watch does not work, nothing is remembered, and each reconcile reads the workload.
+//! While a watch does not work, each reconcile reads the size, and lists the pods if they may have changed.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
 use k8s_openapi::api::core::v1::Pod;
@@ -24,21 +24,52 @@ use crate::api::error::ReconcileError;
 use crate::index::ResourceIndex;
 use crate::problem::Problem;
 
-/// The API server ends each watch after this time. It is short, so that a dead connection is noticed within the minute in which
-/// autoscaling confirms the number of members in a pod.
-const WATCH_SECONDS: u32 = 40;
-const EVENT_TIMEOUT: Duration = Duration::from_secs(45);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Keeps a proxy that ends each watch at once from causing a busy loop.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
-/// Limits of the back-off of a watch that has failed, in milliseconds.
-const RETRY_MS: (u64, u64) = (1_000, 30_000);
+const FIRST_RETRY_MS: u64 = 1_000;
+/// A watch stops if no group has needed it for this time.
+const UNUSED_LIMIT: Duration = Duration::from_secs(300);
+const CLEANUP_PERIOD: Duration = Duration::from_secs(60);
+/// No watch reports a lost event or a removed permission, so the oldest snapshot is discarded once it has this age.
+const REFRESH_AGE: Duration = Duration::from_secs(300);
+/// A snapshot takes up to two requests, so refreshes take up to 20 in a minute.
+const REFRESH_PAUSE: Duration = Duration::from_secs(6);
+/// How often pods are listed without a watch while some start or stop, which need not change their workload.
+const UNSETTLED_PERIOD: Duration = Duration::from_secs(15);
+
+/// How long each of this many watches lasts, and its longest back-off. With up to ten, a dead connection is noticed within the minute
+/// in which autoscaling confirms the number of members in a pod. More watches share 15 renewals in a minute, up to the limit of kube.
+fn watch_seconds(watches: usize) -> u32 {
+    u32::try_from(watches).unwrap_or(u32::MAX).saturating_mul(4).clamp(40, 290)
+}
+
+#[derive(Debug, Clone)]
+struct PodList {
+    pods: Pods,
+    /// The resource version of the workload before the pods were listed.
+    version: Option<String>,
+    listed_at: Instant,
+}
+
+impl PodList {
+    fn is_current(&self, size: &Size, now: Instant) -> bool {
+        let Pods { template, running } = &self.pods;
+        let is_settled = *running == size.replicas && (template.is_some() || *running == 0);
+        self.version == size.version && (is_settled || now < self.listed_at + UNSETTLED_PERIOD)
+    }
+}
 
 /// What was read about a workload since its last change.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Snapshot {
+    created_at: Instant,
+    /// The watches that report its changes.
+    watches: Vec<Watch>,
     size: OnceLock<Result<Size, Problem>>,
-    pods: OnceLock<Pods>,
+    pods: OnceLock<PodList>,
+    /// The pods of the snapshot that this one has replaced.
+    earlier_pods: Option<PodList>,
 }
 
 impl Snapshot {
@@ -55,11 +86,15 @@ impl Snapshot {
     }
 
     pub(super) async fn pods(&self, client: &Client, workload: &Workload, size: &Size) -> Option<Pods> {
-        if let Some(known) = self.pods.get() {
-            return Some(known.clone());
-        }
-        let pods = pods::observe(client, workload, size).await?;
-        Some(self.pods.get_or_init(|| pods).clone())
+        let listed_at = Instant::now();
+        let earlier = self.earlier_pods.as_ref().filter(|list| list.is_current(size, listed_at));
+        let list = if let Some(known) = self.pods.get().or(earlier) {
+            known.clone()
+        } else {
+            let pods = pods::observe(client, workload, size).await?;
+            PodList { pods, version: size.version.clone(), listed_at }
+        };
+        Some(self.pods.get_or_init(|| list).pods.clone())
     }
 }
 
@@ -91,19 +126,58 @@ enum Health {
 #[derive(Debug, Default)]
 struct State {
     watches: HashMap<Watch, Health>,
+    /// When a group last needed each running watch.
+    used_at: HashMap<Watch, Instant>,
+    refreshed_at: Option<Instant>,
     /// A change removes the snapshot, so a response that was on its way ends in a snapshot that is not used again.
     snapshots: HashMap<Workload, Arc<Snapshot>>,
 }
 
 impl State {
-    /// An empty snapshot, unless all `watches` would have reported a change.
-    fn snapshot(&mut self, workload: &Workload, watches: &[Watch]) -> Arc<Snapshot> {
+    /// A new snapshot, unless all `watches` would have reported a change.
+    fn snapshot(&mut self, workload: &Workload, watches: &[Watch], now: Instant) -> Arc<Snapshot> {
+        self.used_at.extend(watches.iter().map(|watch| (watch.clone(), now)));
+        self.refresh_oldest(now);
+
         let is_working =
             |watch: &Watch| matches!(self.watches.get(watch), Some(Health::Up | Health::NotServed));
-        if !watches.iter().all(is_working) {
-            return Arc::default();
+        let known = self.snapshots.get(workload).filter(|known| known.watches == watches);
+        if let Some(known) = known.filter(|_| watches.iter().all(is_working)) {
+            return Arc::clone(known);
         }
-        Arc::clone(self.snapshots.entry(workload.clone()).or_default())
+        let snapshot = Arc::new(Snapshot {
+            created_at: now,
+            watches: watches.to_vec(),
+            size: OnceLock::new(),
+            pods: OnceLock::new(),
+            earlier_pods: known.and_then(|known| known.pods.get().cloned()),
+        });
+        self.snapshots.insert(workload.clone(), Arc::clone(&snapshot));
+        snapshot
+    }
+
+    fn refresh_oldest(&mut self, now: Instant) {
+        if self.refreshed_at.is_some_and(|at| now < at + REFRESH_PAUSE) {
+            return;
+        }
+        self.refreshed_at = Some(now);
+        let old = self.snapshots.iter().filter(|(_, snapshot)| now >= snapshot.created_at + REFRESH_AGE);
+        let oldest =
+            old.min_by_key(|(_, snapshot)| snapshot.created_at).map(|(workload, _)| workload.clone());
+        if let Some(workload) = oldest {
+            self.snapshots.remove(&workload);
+        }
+    }
+
+    /// Returns whether the watch must stop.
+    fn remove_if_unused(&mut self, watch: &Watch, now: Instant) -> bool {
+        let is_unused = self.used_at.get(watch).is_none_or(|at| now >= *at + UNUSED_LIMIT);
+        if is_unused {
+            self.set_health(watch, Health::Down);
+            self.watches.remove(watch);
+            self.used_at.remove(watch);
+        }
+        is_unused
     }
 
     fn refusal(&self, watches: &[Watch]) -> Option<String> {
@@ -116,8 +190,7 @@ impl State {
     /// A watch that starts again has missed changes.
     fn set_health(&mut self, watch: &Watch, health: Health) {
         if self.watches.insert(watch.clone(), health.clone()) != Some(health) {
-            let namespace = watch.namespace.as_ref();
-            self.snapshots.retain(|workload, _| namespace.is_some_and(|own| *own != workload.namespace));
+            self.snapshots.retain(|_, snapshot| !snapshot.watches.contains(watch));
         }
     }
 
@@ -136,7 +209,7 @@ impl State {
     }
 }
 
-/// All groups share one watch for each kind. It starts when the first group needs it. Clones share the content.
+/// All groups share one watch for each kind. It runs while a group needs it. Clones share the content.
 #[derive(Clone)]
 pub(crate) struct Workloads {
     client: Client,
@@ -166,25 +239,52 @@ impl Workloads {
                 Health::Down
             });
         }
-        (state.snapshot(workload, &watches), state.refusal(&watches))
+        (state.snapshot(workload, &watches, Instant::now()), state.refusal(&watches))
     }
 
     pub(super) fn forget(&self, workload: &Workload) {
         self.state.lock().snapshots.remove(workload);
     }
 
+    pub(super) fn was_read_since(&self, workload: &Workload, since: Instant) -> bool {
+        self.state.lock().snapshots.get(workload).is_some_and(|snapshot| snapshot.created_at >= since)
+    }
+
     async fn run(self, watch: Watch) {
+        tokio::select! {
+            never = self.follow_with_retries(&watch) => match never {},
+            () = self.until_unused(&watch) => {}
+        }
+    }
+
+    async fn until_unused(&self, watch: &Watch) {
+        loop {
+            sleep(CLEANUP_PERIOD).await;
+            let mut state = self.state.lock();
+            state.snapshots.retain(|workload, _| self.index.scale_targets.is_claimed(workload));
+            if state.remove_if_unused(watch, Instant::now()) {
+                return;
+            }
+        }
+    }
+
+    fn watch_seconds(&self) -> u32 {
+        watch_seconds(self.state.lock().watches.len())
+    }
+
+    async fn follow_with_retries(&self, watch: &Watch) -> Infallible {
         let mut failures = 0_u32;
         loop {
-            let Err(error) = self.follow(&watch, &mut failures).await;
+            let Err(error) = self.follow(watch, &mut failures).await;
             let health = health_after(&error);
             if health != Health::NotServed {
                 tracing::warn!(?watch, %error, "a watch has failed, so autoscaling polls its workloads");
             }
-            self.state.lock().set_health(&watch, health);
+            self.state.lock().set_health(watch, health);
 
             failures = failures.saturating_add(1);
-            sleep(Backoff::from_ms(RETRY_MS.0, RETRY_MS.1).wait(failures, fastrand::f64())).await;
+            let backoff = Backoff::from_ms(FIRST_RETRY_MS, u64::from(self.watch_seconds()) * 1_000);
+            sleep(backoff.wait(failures, fastrand::f64())).await;
         }
     }
 
@@ -201,12 +301,14 @@ impl Workloads {
         let list = within(REQUEST_TIMEOUT, api.list_metadata(&ListParams::default().limit(1))).await?;
         let mut version = list.metadata.resource_version.unwrap_or_default();
 
-        let params = WatchParams::default().timeout(WATCH_SECONDS);
         loop {
+            let seconds = self.watch_seconds();
+            let params = WatchParams::default().timeout(seconds);
+            let event_timeout = Duration::from_secs(seconds.into()) + REQUEST_TIMEOUT;
             let events = within(REQUEST_TIMEOUT, api.watch_metadata(&params, &version)).await?;
             let mut events = pin!(events);
             self.state.lock().set_health(watch, Health::Up);
-            while let Some(event) = within(EVENT_TIMEOUT, events.try_next()).await? {
+            while let Some(event) = within(event_timeout, events.try_next()).await? {
                 match event {
                     WatchEvent::Added(object)
                     | WatchEvent::Modified(object)
@@ -220,7 +322,6 @@ impl Workloads {
             }
 
             *failures = 0;
-            self.state.lock().snapshots.retain(|workload, _| self.index.scale_targets.is_claimed(workload));
             sleep(RENEWAL_PAUSE).await;
         }
     }
@@ -244,6 +345,8 @@ fn health_after(error: &ReconcileError) -> Health {
 
 #[cfg(test)]
 mod tests {
+    use kube::core::Status;
+
     use super::*;
 
     const DEPLOYMENTS: Source = Source::Workloads(ScaleTargetKind::Deployment);
@@ -252,17 +355,21 @@ mod tests {
         [DEPLOYMENTS, Source::Pods].map(|source| Watch { source, namespace: Some("shop".into()) })
     }
 
+    fn deployment(name: &str) -> Workload {
+        Workload { kind: ScaleTargetKind::Deployment, namespace: "shop".into(), name: name.into() }
+    }
+
+    fn working() -> State {
+        State { watches: watches().map(|watch| (watch, Health::Up)).into(), ..State::default() }
+    }
+
     /// Whether the snapshot of the Deployment `shop/my-app` is used again after `happen`.
     fn survives(happen: impl FnOnce(&mut State)) -> bool {
-        let app =
-            Workload { kind: ScaleTargetKind::Deployment, namespace: "shop".into(), name: "my-app".into() };
-        let mut state = State::default();
-        for watch in watches() {
-            state.set_health(&watch, Health::Up);
-        }
-        let before = state.snapshot(&app, &watches());
+        let (app, now) = (deployment("my-app"), Instant::now());
+        let mut state = working();
+        let before = state.snapshot(&app, &watches(), now);
         happen(&mut state);
-        Arc::ptr_eq(&before, &state.snapshot(&app, &watches()))
+        Arc::ptr_eq(&before, &state.snapshot(&app, &watches(), now))
     }
 
     #[test]
@@ -284,17 +391,16 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_remembered_while_a_watch_fails_or_from_before_that() {
-        let app =
-            Workload { kind: ScaleTargetKind::Deployment, namespace: "shop".into(), name: "my-app".into() };
+    fn no_snapshot_is_reused_while_a_watch_fails_or_from_before_that() {
+        let (app, now) = (deployment("my-app"), Instant::now());
         for watch in watches() {
             assert!(survives(|state| state.set_health(&watch, Health::Up)), "a renewal misses nothing");
             for health in [Health::Down, Health::Forbidden("no".into())] {
                 assert!(!survives(|state| {
                     state.set_health(&watch, health.clone());
                     assert!(!Arc::ptr_eq(
-                        &state.snapshot(&app, &watches()),
-                        &state.snapshot(&app, &watches())
+                        &state.snapshot(&app, &watches(), now),
+                        &state.snapshot(&app, &watches(), now)
                     ));
                     assert_eq!(state.refusal(&watches()).is_some(), health != Health::Down);
                     state.set_health(&watch, Health::Up);
@@ -304,5 +410,65 @@ mod tests {
 
         let elsewhere = Watch { source: DEPLOYMENTS, namespace: Some("bank".into()) };
         assert!(survives(|state| state.set_health(&elsewhere, Health::Down)));
+        let rollouts =
+            Watch { source: Source::Workloads(ScaleTargetKind::Rollout), namespace: Some("shop".into()) };
+        assert!(survives(|state| state.set_health(&rollouts, Health::NotServed)));
+    }
+
+    #[test]
+    fn ten_old_snapshots_are_refreshed_in_a_minute_until_all_are_new() {
+        let (mut state, start) = (working(), Instant::now());
+        let apps = Vec::from_iter((0..30).map(|number| deployment(&format!("app-{number}"))));
+        let refreshed = [0, 1, 2, 3, 4, 5, 6, 7].map(|minute| {
+            for second in 0..60 {
+                for app in &apps {
+                    state.snapshot(app, &watches(), start + Duration::from_secs(minute * 60 + second));
+                }
+            }
+            state.snapshots.values().filter(|snapshot| snapshot.created_at > start).count()
+        });
+        assert_eq!(refreshed, [0, 0, 0, 0, 0, 10, 20, 30]);
+    }
+
+    #[test]
+    fn a_watch_stops_when_no_group_needs_it() {
+        let (mut state, start, app) = (working(), Instant::now(), deployment("my-app"));
+        state.snapshot(&app, &watches(), start);
+        state.snapshot(&deployment("other"), &watches()[..1], start + CLEANUP_PERIOD);
+        let stopped = watches().map(|watch| state.remove_if_unused(&watch, start + UNUSED_LIMIT));
+        assert_eq!(stopped, [false, true]);
+        assert_eq!(Vec::from_iter(state.watches.into_keys()), watches()[..1]);
+        assert_eq!(Vec::from_iter(state.snapshots.into_keys()), [deployment("other")]);
+    }
+
+    #[test]
+    fn many_watches_are_renewed_less_often() {
+        assert_eq!([1, 10, 70, 1000].map(watch_seconds), [40, 40, 280, 290]);
+    }
+
+    #[test]
+    fn without_a_watch_pods_are_listed_after_a_change_of_the_workload_or_while_they_are_unsettled() {
+        let (mut state, start, app) = (State::default(), Instant::now(), deployment("my-app"));
+        let pods = Pods { template: Some("5d4f".into()), running: 2 };
+        let list = PodList { pods, version: Some("7".into()), listed_at: start };
+        state.snapshot(&app, &watches(), start).pods.set(list).unwrap();
+        let earlier = state.snapshot(&app, &watches(), start).earlier_pods.clone().unwrap();
+
+        let is_current = |version: &str, replicas, seconds| {
+            let size = Size { version: Some(version.into()), replicas, ..Size::default() };
+            earlier.is_current(&size, start + Duration::from_secs(seconds))
+        };
+        assert!(is_current("7", 2, 3600) && !is_current("8", 2, 0));
+        assert!(is_current("7", 3, 10) && !is_current("7", 3, 20));
+    }
+
+    #[test]
+    fn the_status_code_decides_the_health_of_a_failed_watch() {
+        let healths = [403, 404, 410].map(|code| {
+            let status = Status::failure("no", "Reason").with_code(code);
+            health_after(&kube::Error::Api(Box::new(status)).into())
+        });
+        assert_eq!(healths, [Health::Forbidden("no".into()), Health::NotServed, Health::Down]);
+        assert_eq!(health_after(&ReconcileError::TimedOut), Health::Down);
     }
 }
