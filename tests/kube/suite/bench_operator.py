@@ -11,6 +11,7 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle
 from pathlib import Path
 from statistics import median
 
@@ -68,7 +69,8 @@ def create(kafka: KafkaNamespace, manifests: list[str]) -> None:
 
 
 def create_resources(kafka: KafkaNamespace) -> None:
-    """Each Topic has a label and a config. Each group reads one topic, and scales a Deployment that has no pods."""
+    """Each Topic has a label and a config. Each group reads one topic, and scales a Deployment that has no pods.
+    Half of the groups have `targetSeconds`, for which the operator also follows pods."""
     topics = [f"topic-{number:05}" for number in range(TOPICS)]
     groups = {f"group-{number:05}": topics[number % TOPICS] for number in range(GROUPS)}
     workloads = [json.loads(deployment(kafka, name, read, 0, "")) for name, read in groups.items()]
@@ -79,8 +81,9 @@ def create_resources(kafka: KafkaNamespace) -> None:
 
     spec = {"partitions": 1, "config": {"retention.ms": 86_400_000}}
     create(kafka, [resource("Topic", name, spec, labels={"team": "shop"}) for name in topics])
-    scaling = {"minReplicas": 0, "maxReplicas": 4, "lagPerReplica": 100}
-    create(kafka, [group(name, topics=[read], autoscaling={"targetRef": {"name": name}, **scaling}) for name, read in groups.items()])
+    rules = cycle([{"lagPerReplica": 100}, {"targetSeconds": 60}])
+    scaling = {name: {"targetRef": {"name": name}, "minReplicas": 0, "maxReplicas": 4, **next(rules)} for name in groups}
+    create(kafka, [group(name, topics=[read], autoscaling=scaling[name]) for name, read in groups.items()])
 
 
 def wait_until_ready(operator: Namespace) -> None:
@@ -98,14 +101,14 @@ def wait_until_ready(operator: Namespace) -> None:
 
 
 def requests(operator: Namespace, audit: Audit, seconds: int) -> Counter[str]:
-    """The operator's requests besides those for Leases, by verb and resource. Its metrics are scraped meanwhile."""
+    """The operator's requests, by verb and resource. Its metrics are scraped meanwhile."""
     mark, end = audit.mark(), time.monotonic() + seconds
     while time.monotonic() < end:
         metrics(operator)
         time.sleep(max(0, min(SCRAPE_S, end - time.monotonic())))
     # A watch has an entry for its start and one for its end.
     sent = {one["auditID"]: " ".join(audit.describe(one).split()[:2]) for one in audit.requests(mark, USER)}
-    return Counter(what for what in sent.values() if not what.endswith(" leases"))
+    return Counter(sent.values())
 
 
 def wait_for_statuses(operator: Namespace, audit: Audit) -> None:
@@ -166,7 +169,9 @@ def test_the_operator(shell: Shell, audit: Audit) -> None:
     crash(operator)
     wait_until_ready(operator)
     row("From killing the operator until the next one has reconciled all of them", time.monotonic() - started, "s")
-    idle = requests(operator, audit, 60)
+    sent = requests(operator, audit, 60)
+    idle = Counter(what for what in sent.elements() if not what.endswith(" leases"))
+    assert idle != sent, f"the audit log has no request for the Lease, only {dict(sent)}"
     memory_rows("after that restart")
     row("Requests to the Kubernetes API in an idle minute, besides the Lease", idle.total(), "", IDLE_REQUESTS_MAX)
     assert not missed, f"{missed}; the idle requests were {dict(idle)}"
