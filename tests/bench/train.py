@@ -31,10 +31,13 @@ def write_values(path: Path) -> None:
     path.write_text("\n".join(map(json.dumps, events)))
 
 
-def transfer(cluster: brokers.Cluster, topic: str, pace: tuple[int, int], producer: list[str], consumer: list[str]) -> None:
+def transfer(cluster: brokers.Cluster, topic: str, pace: tuple[int, int], producer: list[str], consumer: list[str], queue: str = "") -> None:
     """Writes records to a new topic while a consumer reads them. Fails unless all arrive."""
     records, rate = pace
     cluster.create(topic, 4, SEGMENTS)
+    if queue:
+        compare.tool("millrace", "queues", "create", queue, "--topic", topic, "--yes", "--bootstrap-server", cluster.bootstrap)
+        consumer = [*consumer, "--queue", queue]
     settings = cluster.directory / "client.properties"
     settings.write_text("".join(f"{key}={value}\n" for key, value in cluster.connection(is_tls=False).items()))
     common = ["--command-config", str(settings), "--bootstrap-server", cluster.connection(is_tls=False)["bootstrap.servers"]]
@@ -62,9 +65,7 @@ def train(cluster: brokers.Cluster) -> None:
     if isinstance(cluster, brokers.SecuredCluster):
         compare.tool("kafka-acls", *where, "--add", "--allow-principal", "User:load", "--operation", "All", "--transactional-id", "*")
     transfer(cluster, "transactions", PACED, ["--transaction-duration-ms", "20"], ["--from-beginning", "--isolation", "read-committed"])
-
-    compare.tool("kafka-configs", *where, "--alter", "--group", "workers", "--add-config", "share.auto.offset.reset=earliest")
-    transfer(cluster, "jobs", PACED, [], ["--queue", "workers"])
+    transfer(cluster, "jobs", PACED, [], [], queue="workers")
 
     # A program writes its counts when it ends.
     for broker in cluster.brokers.values():
