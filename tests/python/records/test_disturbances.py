@@ -55,7 +55,12 @@ def test_filters_and_resets_fail_without_the_leaders_that_they_need(tmp_path: Pa
         [problem] = json.load(response)["problems"]
     assert "registry is not available" in problem["reason"]
 
-    assert "no leader has reported the offsets of rows-1" in commands.error("groups reset readers --to latest --yes")
+    for line in [
+        "groups reset readers --to latest --yes",
+        "consume rows --from 1h --count 1",
+        "kafka-consumer-groups --group readers --topic rows --reset-offsets --to-latest --execute",
+    ]:
+        assert "no leader has reported the offsets of rows-1" in commands.error(line)
     [change] = json.loads(commands.out("groups reset readers --topic rows:0 --to latest --yes -o json"))
     assert (change["from"], change["to"]) == (0, 1)
 

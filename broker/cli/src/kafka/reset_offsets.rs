@@ -12,7 +12,7 @@ use millrace_protocol::groups::GroupKind;
 
 use crate::cluster::groups::offsets::{self, Offsets};
 use crate::cluster::groups::offsets_csv;
-use crate::records::position::{Position, Selection, selected_partitions};
+use crate::records::position::{Position, Selection, require_all, selected_partitions};
 use crate::session::Session;
 use crate::terminal::failure::Failure;
 use crate::terminal::io::Io;
@@ -221,11 +221,7 @@ async fn new_offsets(
         Position::Latest
     };
     let found = position.offsets(session, &all_partitions).await?;
-    if kind == GroupKind::Share
-        && let Some(partition) = all_partitions.iter().find(|partition| !found.contains_key(*partition))
-    {
-        return Err(Failure::new(format!("the leader of {partition} is not available")));
-    }
+    require_all(session, &all_partitions, &found)?;
 
     let offsets = committed.iter().map(|committed| {
         let offsets = partitions_of(committed).into_iter().filter_map(|partition| {

@@ -120,14 +120,17 @@ impl FromStr for Bound {
 }
 
 impl Position {
-    /// The offset in each partition, clamped to the offsets that exist. Partitions without a leader are left
-    /// out.
+    /// The offset in each partition, clamped to the offsets that exist. A partition without a leader is an error for a
+    /// time or an offset, because its reader would start elsewhere. Otherwise it is left out.
     pub(crate) async fn offsets(
         self,
         session: &Session,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         let ranges = session.offset_ranges(partitions).await?;
+        if matches!(self, Self::Time(_) | Self::Offset(_)) {
+            require_all(session, partitions, &ranges)?;
+        }
         let found = match self {
             // A failed lookup must not count as "all records are older", which skips to the end.
             Self::Time(ms) => {
@@ -155,6 +158,20 @@ impl Position {
             Self::Time(_) => found.filter(|offset| *offset >= 0).unwrap_or(log.end),
         };
         offset.clamp(log.start, log.end)
+    }
+}
+
+/// Fails if `found` lacks one of the partitions. Those of deleted topics, for which a group can still have offsets, do not count.
+pub(crate) fn require_all<T>(
+    session: &Session,
+    partitions: &[TopicPartition],
+    found: &BTreeMap<TopicPartition, T>,
+) -> Result<(), Failure> {
+    let cluster = session.client().cluster();
+    match partitions.iter().find(|one| !found.contains_key(*one) && cluster.partition(one).is_some()) {
+        Some(partition) => Err(Failure::new(format!("no leader has reported the offsets of {partition}"))
+            .hint("nothing was changed; wait for the leader, or select other partitions")),
+        None => Ok(()),
     }
 }
 

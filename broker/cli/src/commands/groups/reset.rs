@@ -10,7 +10,7 @@ use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
 
 use crate::cluster::groups::offsets::{Offsets, check_members, commit, committed, shifted};
-use crate::records::position::{Position, Selection, selected_partitions};
+use crate::records::position::{Position, Selection, require_all, selected_partitions};
 use crate::records::search::{ranges, warn_of_open_transactions};
 use crate::session::{Session, completion};
 use crate::terminal::failure::Failure;
@@ -120,14 +120,7 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         Some(by) => shifted(&session.offset_ranges(&partitions).await?, &partitions, &origins, by),
         None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
     };
-    // A group can still have offsets of a deleted topic.
-    let is_missed = |partition: &&TopicPartition| {
-        !targets.contains_key(*partition) && session.client().cluster().partition(partition).is_some()
-    };
-    if let Some(partition) = partitions.iter().find(is_missed) {
-        return Err(Failure::new(format!("no leader has reported the offsets of {partition}"))
-            .hint("no offsets were changed; wait for the leader, or select other partitions with --topic"));
-    }
+    require_all(session, &partitions, &targets)?;
     if let Some(last @ Position::Last(_)) = args.to {
         let partitions = Vec::from_iter(targets.into_keys());
         // With either isolation level, the group then reads at least the number of records that was asked for.
