@@ -59,6 +59,7 @@ def test_filters_and_resets_fail_without_the_leaders_that_they_need(tmp_path: Pa
         "groups reset readers --to latest --yes",
         "consume rows --from 1h --count 1",
         "kafka-consumer-groups --group readers --topic rows --reset-offsets --to-latest --execute",
+        "kafka-consumer-groups --group readers --topic rows --reset-offsets --shift-by 1 --execute",
     ]:
         assert "no leader has reported the offsets of rows-1" in commands.error(line)
     [change] = json.loads(commands.out("groups reset readers --topic rows:0 --to latest --yes -o json"))

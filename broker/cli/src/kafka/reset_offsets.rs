@@ -205,6 +205,7 @@ async fn new_offsets(
     let target = &args.target;
     let position = if let Some(by) = target.shift_by {
         let ranges = session.offset_ranges(&all_partitions).await?;
+        require_all(session, &all_partitions, &ranges)?;
         let shifted = committed
             .iter()
             .map(|committed| offsets::shifted(&ranges, &partitions_of(committed), committed, by));
