@@ -88,12 +88,14 @@ fn pause(secrets: usize) -> Duration {
 async fn has_changed(client: &Client, user: &ObjectKey, versions: Versions, pause: Duration) -> bool {
     let secrets = Api::<Secret>::namespaced(client.clone(), &user.namespace);
     for (name, known) in versions {
+        // The pause includes the request.
+        let paused = sleep(pause);
         match secrets.get_metadata_opt(&name).await.map(|found| found?.resource_version()) {
             Ok(version) if version == known => {}
             Ok(_) => return true,
             Err(error) => tracing::warn!(%user, %error, "cannot check Secret {name} for changes"),
         }
-        sleep(pause).await;
+        paused.await;
     }
     false
 }
