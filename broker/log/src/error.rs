@@ -229,6 +229,12 @@ impl LogError {
     pub fn is_storage(&self) -> bool {
         matches!(self, Self::Storage { .. } | Self::Offline(_))
     }
+
+    /// Whether the disk, or this user's quota on it, is full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Storage { kind: io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, .. })
+    }
 }
 
 impl From<RecordsError> for LogError {

@@ -2,7 +2,6 @@
 //! is full, because deleting topics also needs some space.
 
 use std::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -77,11 +76,10 @@ pub enum DiskError {
 impl DiskError {
     pub(crate) fn new(path: &Path, error: &LogError) -> Self {
         let path = path.to_owned();
-        match error {
-            LogError::Storage { kind: ErrorKind::StorageFull | ErrorKind::QuotaExceeded, .. } => {
-                Self::Full { path }
-            }
-            _ => Self::Failing { path, reason: error.to_string() },
+        if error.is_disk_full() {
+            Self::Full { path }
+        } else {
+            Self::Failing { path, reason: error.to_string() }
         }
     }
 }

@@ -163,7 +163,7 @@ impl Log {
     pub(super) fn list_segments(&self, is_listed: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let list = self.segment_list(is_listed);
         match self.write_list(&list) {
-            Err(LogError::Storage { kind: ErrorKind::StorageFull | ErrorKind::QuotaExceeded, .. }) => {
+            Err(error) if error.is_disk_full() => {
                 // After a failed sync of the directory, the file is the new list, and not durable.
                 let old = SegmentList::read(self.pool.disk(), &self.dir)?;
                 if old.checksum() == self.replica.list_checksum.load(Ordering::Acquire)

@@ -175,6 +175,10 @@ impl Log {
         let mut epochs = self.epochs.write();
         let changed = epochs.truncate_from_end(offset);
         writer.latest_epoch = epochs.latest();
-        if changed { epochs.save(self.pool.disk(), &self.dir, false) } else { Ok(()) }
+        match changed.then(|| epochs.save(self.pool.disk(), &self.dir, false)) {
+            // On a full disk, the old checkpoint stays, as after a power failure. The next flush writes it.
+            Some(Err(error)) if !error.is_disk_full() => Err(error),
+            _ => Ok(()),
+        }
     }
 }

@@ -71,6 +71,26 @@ fn a_wrong_epoch_in_any_batch_wins_no_election_and_is_repaired() {
 }
 
 #[test]
+fn a_log_that_is_truncated_on_a_full_disk_continues_when_there_is_space() {
+    for (offset, appended, clean) in (0..EPOCHS.len() * 6).map(|n| (n / 6, n % 3, n % 6 < 3)) {
+        let (mut fixture, log) = replica(&EPOCHS);
+        log.flush(i64::MAX).unwrap();
+        fixture.disk.set_capacity(0);
+        log.truncate_to(offset as i64, NOW_MS).unwrap();
+        fixture.disk.clear_faults();
+
+        let mut expected = EPOCHS[..offset].to_vec();
+        // The new leader may continue the last epoch beyond the start of a removed one.
+        expected.extend(&[expected.last().copied().unwrap_or(0), 7][..appended]);
+        assert!(expected[offset..].iter().all(|epoch| append(&log, *epoch)));
+        end(&mut fixture, &log, clean);
+        let log = open(&fixture);
+        scan(&log);
+        assert_eq!((epochs_of(&log), log.needs_repair()), (expected, false), "at {offset}, clean: {clean}");
+    }
+}
+
+#[test]
 fn a_flipped_bit_in_a_file_of_epochs_changes_no_epoch() {
     for (name, clean) in [(CHECKPOINT, true), (CHECKPOINT, false), (COPY, true), (COPY, false)] {
         for bit in 0.. {
