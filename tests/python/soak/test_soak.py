@@ -23,6 +23,7 @@ from .measurements import LOAD, Measurements, resources
 from .nodes import INTERNAL_TOPICS, Nodes
 
 SECONDS = int(os.environ.get("MILLRACE_SOAK_SECONDS") or 3600)
+# Below 300, no coordinator leads for the minute after which it prunes __share_group_state, so open files grow and the test fails.
 KILL_INTERVAL_S = min(60, SECONDS / 8)
 DOWNTIME_S = KILL_INTERVAL_S / 6
 # A job whose response is lost returns after 30 seconds, and must still exist then.
