@@ -61,7 +61,8 @@ def test_filters_and_resets_fail_without_the_leaders_that_they_need(tmp_path: Pa
         "kafka-consumer-groups --group readers --topic rows --reset-offsets --to-latest --execute",
         "kafka-consumer-groups --group readers --topic rows --reset-offsets --shift-by 1 --execute",
     ]:
-        assert "no leader has reported the offsets of rows-1" in commands.error(line)
+        # Kafka's tool exits with 0 if a reset is refused.
+        assert "no leader has reported the offsets of rows-1" in commands.error(line, status=0 if line.startswith("kafka-") else 1)
     [change] = json.loads(commands.out("groups reset readers --topic rows:0 --to latest --yes -o json"))
     assert (change["from"], change["to"]) == (0, 1)
 
