@@ -56,7 +56,8 @@ impl Filled {
         });
         assert!(sent.values().sum::<u64>() > 0, "{line}: no request was counted");
         // The protocol has no commit for several groups.
-        let mut shared = sent.iter().filter(|(api, _)| *api != "OffsetCommit");
+        let is_reset = line.contains("--reset-offsets");
+        let mut shared = sent.iter().filter(|(api, _)| !is_reset || *api != "OffsetCommit");
         assert!(shared.all(|(_, count)| *count < ITEMS as u64 / 2), "{line}: {sent:?}");
         result
     }
