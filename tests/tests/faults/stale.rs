@@ -99,7 +99,7 @@ fn lose_page_cache() {
     let [leader, follower, controller] = [1, 2, 3];
     let layout = Layout { controllers: &[controller], ..Layout::default() };
     let Some(mut brokers) = Brokers::start("lost-page-cache", &layout) else { return };
-    brokers.create_topic(TOPIC, &[[leader, follower]], &[]);
+    brokers.create_topic(TOPIC, &[[leader, follower]], &[("flush.messages", &i64::MAX.to_string())]);
     // The broker has been running for a while: all files but the records are on the disk.
     brokers.disk(leader).sync();
     let values: Vec<_> = (0..1000).map(|number| format!("record {number}")).collect();
