@@ -31,9 +31,9 @@ pub struct EpochEnd {
 pub(crate) struct LeaderEpochs {
     entries: Vec<(i32, i64)>,
     /// Contents of the checkpoint file; `None` if it is missing, empty or damaged.
-    saved: Option<Vec<(i32, i64)>>,
+    saved: Option<Box<[(i32, i64)]>>,
     /// Contents of the copy, or `None` if the log keeps none. Empty if the file is missing or damaged.
-    copied: Option<Vec<(i32, i64)>>,
+    copied: Option<Box<[(i32, i64)]>>,
     /// The copy may not have reached the disk.
     is_copy_dirty: bool,
 }
@@ -53,7 +53,7 @@ impl LeaderEpochs {
         for &(epoch, start_offset) in &entries {
             epochs.assign(epoch, start_offset);
         }
-        epochs.saved = (!entries.is_empty()).then_some(entries);
+        epochs.saved = (!entries.is_empty()).then(|| entries.into());
         Ok(epochs)
     }
 
@@ -65,20 +65,20 @@ impl LeaderEpochs {
         dir: &Path,
         recovery_point: i64,
     ) -> Result<bool, LogError> {
-        let copied = self.copied.insert(copy::read(disk, dir)?);
+        let copied = self.copied.insert(copy::read(disk, dir)?.into());
         // A flush writes the epochs of its records to the checkpoint.
         let is_newer = |more: &[(i32, i64)]| more.iter().all(|(_, start)| *start >= recovery_point);
         let agrees =
             self.saved.as_deref().is_none_or(|saved| copied.strip_prefix(saved).is_some_and(is_newer));
         if agrees {
-            self.entries.clone_from(copied);
+            self.entries = copied.to_vec();
         }
         Ok(agrees || copied.is_empty())
     }
 
     /// Whether the copy has these epochs.
     pub(crate) fn is_copied(&self) -> bool {
-        !self.entries.is_empty() && self.copied.as_ref() == Some(&self.entries)
+        !self.entries.is_empty() && self.copied.as_deref() == Some(&self.entries)
     }
 
     /// Whether [`Self::update_copy`] has to follow an append.
@@ -88,7 +88,7 @@ impl LeaderEpochs {
 
     /// Writes the copy if it differs, without a sync. After an error it may lack an epoch.
     pub(crate) fn update_copy(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
-        if *self.copied.get_or_insert_default() == self.entries {
+        if **self.copied.get_or_insert_default() == self.entries {
             return Ok(());
         }
         self.write_copy(disk, dir, copy::Write::InPlace)?;
@@ -108,11 +108,11 @@ impl LeaderEpochs {
     fn write_copy(&mut self, disk: &dyn Disk, dir: &Path, how: copy::Write) -> Result<(), LogError> {
         let Some(copied) = &mut self.copied else { return Ok(()) };
         self.is_copy_dirty = true;
-        copied.clear();
+        *copied = Box::default();
         if copy::write(disk, dir, &self.entries, how).is_err() {
             return copy::remove(disk, dir);
         }
-        copied.clone_from(&self.entries);
+        *copied = self.entries.as_slice().into();
         Ok(())
     }
 
@@ -132,7 +132,7 @@ impl LeaderEpochs {
         durably: bool,
     ) -> Result<(), LogError> {
         write_epochs(disk, &dir.join(FILE), &self.entries, durably)?;
-        self.saved = Some(self.entries.clone());
+        self.saved = Some(self.entries.as_slice().into());
         Ok(())
     }
 
@@ -196,6 +196,8 @@ impl LeaderEpochs {
             return false;
         }
         self.entries.retain(|&(known, start)| known < epoch && start < start_offset);
+        // Most partitions have few epochs, and a broker has thousands of partitions.
+        self.entries.reserve_exact(1);
         self.entries.push((epoch, start_offset));
         self.assert_ascending();
         true

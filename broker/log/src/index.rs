@@ -95,8 +95,8 @@ struct State<E> {
     on_disk: Option<u32>,
     /// Entries that follow those in the file.
     pending: Vec<E>,
-    /// A cached block of the file, with its number.
-    block: Option<(u32, Vec<E>)>,
+    /// A cached block of the file, with its number. It is boxed, because most indexes have none.
+    block: Option<Box<(u32, Vec<E>)>>,
     last: Option<E>,
     /// Size of the old contents after [`IndexFile::clear`], until they are replaced.
     stale_bytes: u64,
@@ -297,7 +297,7 @@ impl<E: Entry> IndexFile<E> {
             if state.pending.first().is_some_and(&matches) {
                 return Ok(last_of(&state.pending, &matches));
             }
-            if let Some((number, block)) = &state.block
+            if let Some((number, block)) = state.block.as_deref()
                 && block.first().is_some_and(&matches)
                 && (block.last().is_some_and(|last| !matches(last))
                     || (number + 1) * BLOCK_ENTRIES >= on_disk)
@@ -311,7 +311,7 @@ impl<E: Entry> IndexFile<E> {
         let found = last_of(&block, &matches);
         let mut state = self.state.lock();
         if state.generation == generation && state.on_disk == Some(on_disk) {
-            state.block = Some((number, block));
+            state.block = Some(Box::new((number, block)));
         }
         Ok(found)
     }
