@@ -167,7 +167,7 @@ impl Partition {
             health: Health::of(&log),
             mirror: OnceLock::new(),
             streams_guard: Mutex::new(None),
-            waiters: Waiters::new(Arc::clone(&log)),
+            waiters: Waiters::default(),
             log,
             data_dir: Latest::new(data_dir),
             leadership: RwLock::new(leadership),
@@ -459,7 +459,7 @@ impl Partition {
     /// Makes the records before `offset` visible to consumers, and wakes fetches that wait for them.
     fn advance_high_watermark(&self, offset: i64, bytes: usize) {
         self.log.advance_high_watermark(offset);
-        self.waiters.appended(bytes);
+        self.waiters.appended(&self.log, bytes);
     }
 
     /// Whether [`Partition::committed`] would resolve at once, without an error.

@@ -733,7 +733,7 @@ impl Partitions {
             return None;
         }
         let partitions = registration.partitions.iter();
-        partitions.for_each(|partition| partition.waiters().register(&registration.waiter));
+        partitions.for_each(|partition| partition.waiters().register(partition.log(), &registration.waiter));
         Some(registration)
     }
 

@@ -72,25 +72,20 @@ fn stable_offset(log: &Log) -> (i64, bool) {
 }
 
 /// The fetches waiting on one partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    log: Arc<Log>,
     /// Length of `waiting`, which appends read without the lock.
     count: AtomicUsize,
     waiting: Mutex<Vec<Registered>>,
 }
 
 impl Waiters {
-    pub(crate) fn new(log: Arc<Log>) -> Self {
-        Self { log, count: AtomicUsize::new(0), waiting: Mutex::default() }
-    }
-
     /// Registers a fetch. Afterwards the caller must check the high watermark again, because of appends in between. Both
     /// sides first write and then read, with sequentially consistent accesses, so that no append is missed
     /// (`Log::advance_high_watermark`).
-    pub(crate) fn register(&self, waiter: &Arc<FetchWaiter>) {
+    pub(crate) fn register(&self, log: &Log, waiter: &Arc<FetchWaiter>) {
         let mut waiting = self.waiting.lock();
-        let stable = waiter.read_committed.then(|| stable_offset(&self.log));
+        let stable = waiter.read_committed.then(|| stable_offset(log));
         waiting.push(Registered { waiter: Arc::clone(waiter), stable });
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
@@ -103,12 +98,12 @@ impl Waiters {
     }
 
     /// Counts bytes that have become readable. Call it after advancing the high watermark.
-    pub(crate) fn appended(&self, bytes: usize) {
+    pub(crate) fn appended(&self, log: &Log, bytes: usize) {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
         let mut waiting = self.waiting.lock();
-        waiting.retain_mut(|fetch| !fetch.appended(&self.log, i64::try_from(bytes).unwrap_or(i64::MAX)));
+        waiting.retain_mut(|fetch| !fetch.appended(log, i64::try_from(bytes).unwrap_or(i64::MAX)));
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
 
@@ -130,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    fn waiters() -> Waiters {
+    fn log() -> Log {
         let params = OpenLog {
             partition: TopicPartition::new("t", 0),
             dir: std::path::Path::new("/data/t-0").into(),
@@ -142,12 +137,12 @@ mod tests {
             clean: false,
             now_ms: 0,
         };
-        Waiters::new(Arc::new(Log::open(&FilePool::new(Arc::new(SimDisk::new()), 8), params).unwrap()))
+        Log::open(&FilePool::new(Arc::new(SimDisk::new()), 8), params).unwrap()
     }
 
     #[test]
     fn a_read_committed_fetch_is_woken_by_the_end_of_a_transaction() {
-        let waiters = waiters();
+        let (waiters, log) = (Waiters::default(), log());
         let append = |control: bool| {
             let producer = Some(ProducerState { id: 1, epoch: 0, base_sequence: -1 });
             let mut batch = BatchBuilder::new(BatchOptions {
@@ -158,39 +153,39 @@ mod tests {
             });
             batch.append(0, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
             let options = AppendOptions { origin: AppendOrigin::Coordinator, leader_epoch: 0, now_ms: 0 };
-            let info = waiters.log.append(batch.build().unwrap(), &options).unwrap();
-            waiters.log.advance_high_watermark(info.last_offset + 1);
+            let info = log.append(batch.build().unwrap(), &options).unwrap();
+            log.advance_high_watermark(info.last_offset + 1);
         };
         let fetch = FetchWaiter::with_isolation(100, true);
-        waiters.register(&fetch);
+        waiters.register(&log, &fetch);
         append(false);
-        waiters.appended(1000);
+        waiters.appended(&log, 1000);
         assert!(fetch.woken().now_or_never().is_none());
         append(true);
-        waiters.appended(78);
+        waiters.appended(&log, 78);
         assert!(fetch.woken().now_or_never().is_some());
     }
 
     #[test]
     fn a_fetch_is_woken_once_by_bytes_in_any_of_its_partitions() {
-        let (one, other) = (waiters(), waiters());
+        let (one, other, log) = (Waiters::default(), Waiters::default(), log());
         let fetch = FetchWaiter::new(100);
-        one.register(&fetch);
-        other.register(&fetch);
-        one.appended(60);
+        one.register(&log, &fetch);
+        other.register(&log, &fetch);
+        one.appended(&log, 60);
         assert!(fetch.woken().now_or_never().is_none());
-        other.appended(60);
+        other.appended(&log, 60);
         assert!(fetch.woken().now_or_never().is_some());
-        one.appended(60);
+        one.appended(&log, 60);
         assert!(fetch.woken().now_or_never().is_none(), "woken once");
         assert!(one.waiting.lock().is_empty(), "the next append removes a completed fetch");
     }
 
     #[test]
     fn a_cancelled_fetch_is_removed() {
-        let waiters = waiters();
+        let (waiters, log) = (Waiters::default(), log());
         let fetch = FetchWaiter::new(1);
-        waiters.register(&fetch);
+        waiters.register(&log, &fetch);
         waiters.remove(&fetch);
         assert_eq!(waiters.count.load(Ordering::SeqCst), 0);
     }

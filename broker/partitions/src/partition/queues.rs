@@ -120,7 +120,7 @@ impl Partition {
     /// after the registration, and ends the wait if that has happened before.
     pub async fn wait_for_change(&self, has_changed: impl FnOnce() -> bool) {
         let registration = Registration(&self.waiters, FetchWaiter::with_isolation(1, false));
-        self.waiters.register(&registration.1);
+        self.waiters.register(&self.log, &registration.1);
         if !has_changed() {
             registration.1.woken().await;
         }

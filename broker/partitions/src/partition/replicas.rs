@@ -134,12 +134,14 @@ impl Partition {
             return;
         }
         let leader = begin_epoch();
+        // A first push would reserve four entries in each list, for each of thousands of partitions.
+        let followers = state.replicas.len().saturating_sub(1);
         let new = Replicas {
             leader,
-            sessions: Vec::new(),
-            read_offsets: Vec::new(),
+            sessions: Vec::with_capacity(followers),
+            read_offsets: Vec::with_capacity(followers),
             has_read_replicas: false,
-            waiting: Vec::new(),
+            waiting: Vec::with_capacity(1),
             uncommitted_bytes: 0,
             awaits_check: false,
         };
@@ -191,7 +193,7 @@ impl Partition {
             // The size of records from earlier leader epochs is unknown.
             let bytes = bytes.max(1);
             replicas.uncommitted_bytes = replicas.uncommitted_bytes.saturating_sub(bytes);
-            self.waiters.appended(bytes);
+            self.waiters.appended(&self.log, bytes);
             replicas.add_change(replicas.has_read_replicas);
         }
         if replicas.waiting.is_empty() {
@@ -525,7 +527,7 @@ impl Partition {
         let high_watermark = self.log.high_watermark();
         if self.log.advance_high_watermark(data.high_watermark) > high_watermark {
             // Consumers may read from this follower (KIP-392). The size of the records is only known if they have just arrived.
-            self.waiters.appended(bytes.max(1));
+            self.waiters.appended(&self.log, bytes.max(1));
         }
         if self.log.end_offset() >= data.high_watermark {
             self.log.set_incomplete(false);

@@ -184,7 +184,7 @@ fn a_fetch_that_registers_during_an_append_sees_or_receives_it() {
             let seen = partition.high_watermark();
             let waiter = FetchWaiter::new(1);
             meet(2 * round + 1);
-            partition.waiters().register(&waiter);
+            partition.waiters().register(partition.log(), &waiter);
             let moved = partition.high_watermark() != seen;
             is_enough.store(started.elapsed() > ENOUGH, Ordering::Release);
             meet(2 * round + 2);
@@ -222,7 +222,7 @@ fn a_fetch_is_woken_when_records_of_an_earlier_leader_epoch_are_committed() {
     append(&partition);
     elect(&partition, 1, 2, &[1, 2]);
     let waiter = FetchWaiter::new(1);
-    partition.waiters().register(&waiter);
+    partition.waiters().register(partition.log(), &waiter);
     replica_fetched(&partition, 2, 1);
     assert_eq!(partition.high_watermark(), 1);
     assert!(waiter.woken().now_or_never().is_some());
@@ -674,7 +674,7 @@ fn consumers_wait_until_a_marker_is_replicated() {
     verify(&partition, 1)().unwrap();
     replica_fetched(&partition, 1, 2);
     let fetch = FetchWaiter::with_isolation(1, true);
-    partition.waiters().register(&fetch);
+    partition.waiters().register(partition.log(), &fetch);
     let end = end_transaction(&partition, 1, true).unwrap();
     assert!(!partition.is_committed(end) && fetch.woken().now_or_never().is_none());
     assert_eq!(partition.upper_bound(FetchIsolation::LastStable), 0);
@@ -754,4 +754,12 @@ fn waiting_for_the_leadership_does_not_delay_other_tasks() {
     started.recv_timeout(Duration::from_secs(30)).expect("the other task waits too");
     drop(changing);
     assert_eq!(runtime.block_on(waiting).unwrap(), 0);
+}
+
+/// A broker has both for each replica, in an `Arc`. The allocator's next sizes are 384 and 1,024 bytes.
+#[test]
+fn a_partition_and_its_log_fit_their_size_classes() {
+    let [partition, log] =
+        [size_of::<Partition>(), size_of::<Log>()].map(|size| size + 2 * size_of::<usize>());
+    assert!(partition <= 320 && log <= 896, "{partition} and {log} bytes");
 }
