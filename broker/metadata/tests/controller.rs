@@ -246,7 +246,7 @@ fn replicas_are_spread_over_racks_and_brokers() {
         assert_eq!(partition.leader, partition.replicas[0]);
         assert_eq!(partition.isr, partition.replicas);
         let directories: Vec<_> = partition.replicas.iter().map(|broker| directory(*broker)).collect();
-        assert_eq!(partition.directories, directories);
+        assert_eq!(*partition.directories, *directories);
         led[usize::try_from(partition.leader).expect("small")] += 1;
     }
     // The only broker in rack c leads a third of the partitions, and the others share the rest.

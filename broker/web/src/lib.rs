@@ -253,7 +253,7 @@ mod tests {
     fn a_broker_is_behind_until_its_replicas_are_in_sync() {
         let partition = |leader: i32, isr: &[i32], adding: &[i32]| PartitionImage {
             replicas: vec![0, 1, 2],
-            directories: Vec::new(),
+            directories: Box::default(),
             isr: isr.to_vec(),
             elr: Vec::new(),
             last_known_elr: Vec::new(),

@@ -318,7 +318,7 @@ pub fn assign_replicas_to_dirs(
         let record = r::PartitionChangeRecord {
             partition_id: replica.partition,
             topic_id: replica.topic_id,
-            directories: change.directories.or(Some(partition.directories)),
+            directories: change.directories.or(Some(partition.directories.into())),
             ..change
         };
         Some(record.into())
@@ -361,7 +361,7 @@ fn partition_change(
             isr: Some(vec![broker]),
             last_known_elr: (image.metadata_version() >= ELR_LEVEL).then(Vec::new),
             leader: broker,
-            directories: Some(changed.directories),
+            directories: Some(changed.directories.into()),
             ..record
         });
     }

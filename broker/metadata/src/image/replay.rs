@@ -324,10 +324,10 @@ fn feature(record: &r::BrokerFeature) -> SupportedFeature {
 }
 
 /// The data directory of each replica. Older records have none.
-fn directories(recorded: &[Uuid], replicas: usize) -> Vec<Uuid> {
+fn directories(recorded: &[Uuid], replicas: usize) -> Box<[Uuid]> {
     let mut directories = recorded.to_vec();
     directories.resize(replicas, DIRECTORY_MIGRATING);
-    directories
+    directories.into()
 }
 
 /// In Kafka's `BrokerRegistrationChange`, -1 means off, 0 unchanged and 1 on.

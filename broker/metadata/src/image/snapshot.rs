@@ -122,7 +122,7 @@ pub(crate) fn partition_record(
         leader_recovery_state: partition.leader_recovery_state,
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
-        directories: partition.directories.clone(),
+        directories: partition.directories.to_vec(),
         eligible_leader_replicas: unless_empty(&partition.elr),
         last_known_elr: unless_empty(&partition.last_known_elr),
     }

@@ -34,7 +34,7 @@ pub struct PartitionImage {
     /// Brokers with a replica, the preferred leader first.
     pub replicas: Vec<i32>,
     /// The data directory of each replica, or one of the `DIRECTORY_` constants.
-    pub directories: Vec<Uuid>,
+    pub directories: Box<[Uuid]>,
     /// In-sync replicas.
     pub isr: Vec<i32>,
     /// Eligible leader replicas: they are not in sync, but have all committed records (KIP-966).
@@ -137,9 +137,11 @@ pub struct TopicsImage {
     /// Names that contain `.` or `_`, keyed by the name with `.` replaced by `_`. Kafka's metrics use the replaced
     /// names, so these must be unique.
     names_by_metric_name: imbl::OrdMap<String, Arc<str>>,
-    /// The partitions with a replica on each broker, by topic id and number.
-    by_broker: imbl::OrdMap<i32, imbl::OrdSet<(Uuid, i32)>>,
+    /// The partitions with a replica on each broker, as one bit each. The key is the topic id and the number of the first bit.
+    by_broker: imbl::OrdMap<i32, imbl::OrdMap<(Uuid, i32), u64>>,
 }
+
+const WORD_BITS: i32 = u64::BITS as i32;
 
 impl TopicsImage {
     /// The topic with this name.
@@ -168,10 +170,11 @@ impl TopicsImage {
     /// The partitions with a replica on a broker, with their topics and numbers. The cost does not depend on other
     /// partitions.
     pub fn on_broker(&self, broker: i32) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
-        let partitions = self.by_broker.get(&broker).into_iter().flatten();
-        partitions.filter_map(|(topic, index)| {
-            let topic = self.by_id(*topic)?;
-            Some((&**topic, *index, topic.partition(*index)?))
+        let words = self.by_broker.get(&broker).into_iter().flatten();
+        let words = words.filter_map(|((topic, first), bits)| Some((self.by_id(*topic)?, *first, *bits)));
+        words.flat_map(|(topic, first, bits)| {
+            let indexes = (0..WORD_BITS).filter(move |bit| bits >> bit & 1 == 1).map(move |bit| first + bit);
+            indexes.filter_map(move |index| Some((&**topic, index, topic.partition(index)?)))
         })
     }
 
@@ -266,16 +269,18 @@ impl TopicsImage {
 
     /// Updates `by_broker` when the replicas of a partition change.
     fn move_replicas(&mut self, topic: Uuid, index: i32, from: &[i32], to: &[i32]) {
-        for broker in from.iter().filter(|broker| !to.contains(broker)) {
-            if let Some(partitions) = self.by_broker.get_mut(broker) {
-                partitions.remove(&(topic, index));
-                if partitions.is_empty() {
-                    self.by_broker.remove(broker);
-                }
+        let bit = index.rem_euclid(WORD_BITS);
+        let key = (topic, index - bit);
+        for broker in from.iter().chain(to).filter(|broker| from.contains(broker) != to.contains(broker)) {
+            let words = self.by_broker.entry(*broker).or_default();
+            let word = words.entry(key).or_default();
+            *word = *word & !(1 << bit) | u64::from(to.contains(broker)) << bit;
+            if *word == 0 {
+                words.remove(&key);
             }
-        }
-        for broker in to.iter().filter(|broker| !from.contains(broker)) {
-            self.by_broker.entry(*broker).or_default().insert((topic, index));
+            if words.is_empty() {
+                self.by_broker.remove(broker);
+            }
         }
     }
 }
@@ -334,14 +339,14 @@ mod tests {
         assert_eq!(counts(&image), [100, 200, 100, 0]);
         let moved = PartitionChangeRecord {
             topic_id: topics[0],
-            partition_id: 7,
+            partition_id: 71,
             replicas: Some(vec![2, 4]),
             ..Default::default()
         };
         let (image, _) = image.apply(&[moved.into()]).unwrap();
         assert_eq!(counts(&image), [99, 200, 100, 1]);
         let (topic, index, partition) = image.topics.on_broker(4).next().unwrap();
-        assert_eq!((&*topic.name, index, &partition.replicas), ("t1", 7, &vec![2, 4]));
+        assert_eq!((&*topic.name, index, &partition.replicas), ("t1", 71, &vec![2, 4]));
         let (image, _) = image.apply(&[RemoveTopicRecord { topic_id: topics[0] }.into()]).unwrap();
         assert_eq!(counts(&image), [0, 100, 100, 0]);
     }

@@ -92,11 +92,11 @@ fn a_broker_reports_the_directories_of_its_replicas() {
     let (image, _) = image.apply(&assign_replicas_to_dirs(&image, 1, &replicas)).expect("valid");
     let partition =
         |name: &str| image.topics.by_name(name).expect("exists").partition(0).expect("exists").clone();
-    assert_eq!(partition("pair").directories, [directory(2), directory_id]);
+    assert_eq!(*partition("pair").directories, [directory(2), directory_id]);
     assert_eq!(
         (partition("pair").leader, partition("pair").leader_epoch),
         (2, 0),
         "the leader is online and does not change"
     );
-    assert_eq!((partition("alone").directories, partition("alone").leader), (vec![directory_id], 1));
+    assert_eq!((partition("alone").directories, partition("alone").leader), ([directory_id].into(), 1));
 }

@@ -77,14 +77,14 @@ fn a_replica_moves_when_the_new_one_is_in_sync() {
     let moving = partition(&image);
     assert_eq!((moving.replicas.clone(), moving.leader), (vec![2, 3, 1], 1));
     assert_eq!((moving.adding_replicas, moving.removing_replicas), (vec![3], vec![1]));
-    assert_eq!(moving.directories, [directory(2), directory(3), directory(1)]);
+    assert_eq!(*moving.directories, [directory(2), directory(3), directory(1)]);
     let listed = list_partition_reassignments(&image, &ListPartitionReassignmentsRequest::default());
     assert_eq!(listed.topics[0].partitions[0].adding_replicas, [3]);
     // Broker 1 has to hand over its leadership to complete the reassignment.
     assert_eq!(report_isr(&mut image, &[1, 2, 3]), ErrorCode::NEW_LEADER_ELECTED);
     let moved = partition(&image);
     assert_eq!((moved.replicas, moved.isr, moved.leader), (vec![2, 3], vec![2, 3], 2));
-    assert_eq!(moved.directories, [directory(2), directory(3)]);
+    assert_eq!(*moved.directories, [directory(2), directory(3)]);
     let listed = list_partition_reassignments(&image, &ListPartitionReassignmentsRequest::default());
     assert!(listed.topics.is_empty(), "{listed:?}");
 }
