@@ -56,6 +56,12 @@ pub fn shell_word(text: &str) -> Cow<'_, str> {
     shlex::Quoter::new().allow_nul(true).quote(text).unwrap_or_default()
 }
 
+/// An option of a suggested command with its value, which must not look like another option.
+#[must_use]
+pub fn shell_option(option: &str, value: &str) -> String {
+    format!("{option}{}{}", if value.starts_with('-') { '=' } else { ' ' }, shell_word(value))
+}
+
 /// The start of a text from a file, for an error message.
 #[must_use]
 pub fn excerpt(text: &str) -> String {
@@ -72,6 +78,12 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
+
+    #[test]
+    fn an_option_is_joined_to_a_value_with_a_leading_hyphen() {
+        assert_eq!(shell_option("--group", "-x"), "--group=-x");
+        assert_eq!(shell_option("--group", "a b"), "--group 'a b'");
+    }
 
     #[test]
     fn escapes_only_unsafe_characters() {

@@ -1,6 +1,6 @@
 //! The commands that help after a stop, an interrupted promotion, or late records.
 
-use millrace_client::escape::shell_word;
+use millrace_client::escape::shell_option;
 use millrace_metadata::config::MirrorPhase;
 
 use crate::report::{GroupState, Report};
@@ -52,9 +52,9 @@ fn for_groups(verdict: &Verdict<'_>) -> Vec<String> {
     let mut lines = Vec::from_iter(returned.map(|group| {
         format!(
             "to move '{}' again before the promotion, run `millrace kafka-consumer-groups --bootstrap-server TARGET \
-             --delete-offsets --group {} --topic {topic}`, and wait until it is ready",
+             --delete-offsets {} --topic {topic}`, and wait until it is ready",
             group.name,
-            shell_word(group.name)
+            shell_option("--group", group.name)
         )
     }));
     if verdict.lag.is_some() && verdict.groups.is_empty() && topic != millrace_schemas::TOPIC {

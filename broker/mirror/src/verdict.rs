@@ -1,7 +1,7 @@
 //! Decides what is ready, blocked or left behind, before, during and after a promotion. It depends only on the present state of
 //! both sides, because a team can return to the source at any time. `status` and `promote` only show the result.
 
-use millrace_client::escape::shell_word;
+use millrace_client::escape::{shell_option, shell_word};
 use millrace_client::search::Pattern;
 use millrace_client::units;
 use millrace_metadata::config::MirrorPhase;
@@ -209,6 +209,14 @@ impl Verdict<'_> {
 
 /// One result for each topic that `terms` select.
 pub fn judge<'a>(facts: &'a Facts, terms: &Terms<'_>) -> Vec<Verdict<'a>> {
+    let [use_target, use_source, ignore_groups] = &[terms.use_target, terms.use_source, terms.ignore_groups]
+        .map(|patterns| {
+            with_literal_names(patterns, |name| {
+                facts.reports.values().any(|report| report.groups.contains_key(name))
+            })
+        });
+    let terms = &Terms { use_target, use_source, ignore_groups, ..*terms };
+
     let mut verdicts = Vec::new();
     for mirror in facts.mirrors.iter().filter(|mirror| terms.selects(&mirror.topic.name)) {
         let mut verdict = Verdict {
@@ -232,9 +240,9 @@ pub fn judge<'a>(facts: &'a Facts, terms: &Terms<'_>) -> Vec<Verdict<'a>> {
         {
             let message = format!(
                 "it is already promoted, and the source has {}; stop the source's producers, see `millrace mirror status`, and \
-                 promote the other topics with --exclude {}",
+                 promote the other topics with {}",
                 units::plural(verdict.late_records, "late record"),
-                shell_word(verdict.topic)
+                shell_option("--exclude", verdict.topic)
             );
             verdict.block(Kind::Late, message);
         }
@@ -247,12 +255,20 @@ pub fn judge<'a>(facts: &'a Facts, terms: &Terms<'_>) -> Vec<Verdict<'a>> {
             is_current: facts.is_current(unmirrored.key, unmirrored.selection.surveyed_ms),
             ..Verdict::default()
         };
-        let word = shell_word(unmirrored.topic);
-        let message = format!("it needs a mirror or --exclude {word}, because {}", unmirrored.reason);
+        let exclude = shell_option("--exclude", unmirrored.topic);
+        let message = format!("it needs a mirror or {exclude}, because {}", unmirrored.reason);
         verdict.block(Kind::Unmirrored, message);
         verdicts.push(verdict);
     }
     verdicts
+}
+
+/// The name of a group can contain `*` and `?`. A choice for that group must not apply to others.
+fn with_literal_names(patterns: &[Pattern], is_group: impl Fn(&str) -> bool) -> Vec<Pattern> {
+    let resolve = |pattern: &Pattern| {
+        if is_group(&pattern.text) { Pattern::literal(&pattern.text) } else { pattern.clone() }
+    };
+    patterns.iter().map(resolve).collect()
 }
 
 /// A sealed mirror has to meet the same conditions as one that is copying, because the promotion may have been interrupted.
@@ -459,16 +475,15 @@ fn blocker_of_group(
 ) -> Option<(Kind, String)> {
     let choice = terms.choice(name);
     let uses_source = choice == Some(Choice::Source);
-    let word = shell_word(name);
+    let [ignore, use_source, use_target] =
+        ["--ignore-group", "--use-source", "--use-target"].map(|option| shell_option(option, name));
     let differs =
         group.has_source_commits && (group.has_own_commits || (group.has_target_members && group.is_behind));
 
     if group.has_source_members {
         return Some((
             Kind::Group,
-            format!(
-                "has members at the source, or an unfinished commit; if it stays there, pass --ignore-group {word}"
-            ),
+            format!("has members at the source, or an unfinished commit; if it stays there, pass {ignore}"),
         ));
     }
     if group.has_moved() && group.repeats > 0 && !uses_source {
@@ -479,16 +494,16 @@ fn blocker_of_group(
                  reset`, or promote"
             )
         } else {
-            format!("promote with --use-source {word} to continue at the source's positions, or")
+            format!("promote with {use_source} to continue at the source's positions, or")
         };
-        let message = format!("{}; {remedy} with --ignore-group {word} to repeat them", repeats_text(group));
+        let message = format!("{}; {remedy} with {ignore} to repeat them", repeats_text(group));
         return Some((Kind::Progress, message));
     }
     if differs && choice.is_none() {
         return Some((
             Kind::Choice,
             format!(
-                "has its own positions on the target; promote with --use-target {word} if it has moved, or with --use-source {word} if that was a trial"
+                "has its own positions on the target; promote with {use_target} if it has moved, or with {use_source} if that was a trial"
             ),
         ));
     }
@@ -496,7 +511,7 @@ fn blocker_of_group(
         return Some((
             Kind::Choice,
             format!(
-                "had moved to an earlier mirror of this topic; restore its saved positions, or let it repeat its records with --use-source {word}"
+                "had moved to an earlier mirror of this topic; restore its saved positions, or let it repeat its records with {use_source}"
             ),
         ));
     }
@@ -507,14 +522,14 @@ fn blocker_of_group(
         return Some((
             Kind::Lost,
             format!(
-                "has not read offsets {first} to {last} of {topic}-{partition}, which the target has deleted; let it read them at the source, or give them up with --use-target {word}"
+                "has not read offsets {first} to {last} of {topic}-{partition}, which the target has deleted; let it read them at the source, or give them up with {use_target}"
             ),
         ));
     }
     let is_idle = report.observed_ms - group.active_ms >= terms.quiet_ms;
     let is_resting = is_idle || group.state(report.observed_ms) == GroupState::Uncommitted;
     if is_resting && needs_start && !group.uncommitted.is_empty() {
-        return Some((Kind::Uncommitted, uncommitted_text(topic, report, &word, group)));
+        return Some((Kind::Uncommitted, uncommitted_text(topic, report, &shell_word(name), group)));
     }
     if !is_idle {
         let remaining = units::duration(terms.quiet_ms - (report.observed_ms - group.active_ms).max(0));
@@ -550,4 +565,17 @@ fn uncommitted_text(topic: &str, report: &Report, word: &str, group: &Group) -> 
         "has no commit in {}; choose its start with `millrace groups reset {word} --topic {topic}:{numbers} --to earliest`, or latest",
         ranges.join(", ")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_known_group_is_not_a_pattern() {
+        let ignore_groups = &with_literal_names(&["z*".into(), "a*".into()], |name| name == "z*");
+        let terms = Terms { ignore_groups, ..Terms::default() };
+        let ignored = ["z*", "zebra", "ant"].map(|group| terms.choice(group) == Some(Choice::Ignore));
+        assert_eq!(ignored, [true, false, true]);
+    }
 }

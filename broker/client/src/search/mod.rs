@@ -48,6 +48,12 @@ impl From<&str> for Pattern {
 }
 
 impl Pattern {
+    /// A pattern that matches only this name.
+    #[must_use]
+    pub fn literal(name: &str) -> Self {
+        Self { text: name.to_owned(), regex: None }
+    }
+
     /// Whether the whole name matches.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
