@@ -1,6 +1,7 @@
 //! The options of a producer, and counts of delivered and failed records from the producer's batch reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,12 +12,16 @@ use millrace_protocol::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::records::input::LineId;
 use crate::terminal::failure::Failure;
 use crate::terminal::screen::Screen;
 
 /// How much longer than `delivery.timeout.ms` a producer may take to close, so that records that fail report
 /// their own error.
 pub(crate) const CLOSE_MARGIN: Duration = Duration::from_secs(5);
+/// How many failed lines are kept, and how many ranges of them are named.
+const FAILED_LINES_MAX: usize = 100_000;
+const NAMED_RANGES_MAX: usize = 100;
 
 /// Delivery counts. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +34,10 @@ struct Counts {
     bytes: u64,
     partitions: BTreeMap<i32, Partition>,
     first_error: Option<ClientError>,
+    /// The line that has caused `first_error`, if the broker names it.
+    invalid_line: Option<LineId>,
+    /// The first lines whose records have failed.
+    failed_lines: BTreeSet<LineId>,
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -66,6 +75,18 @@ impl DeliveryStats {
         }
     }
 
+    /// Names the lines that the user has to send again. The tag of each record is its [`LineId`].
+    pub(crate) fn show_failed_lines(&self, files: &[PathBuf], screen: &mut Screen<'_>) {
+        let counts = self.counts();
+        if let Some(line) = counts.invalid_line.filter(|_| counts.failed > 1) {
+            let (file, number) = (line.file(files).display(), line.number());
+            screen.warn(format!("{file}:{number} is invalid, so the broker has refused its whole batch"));
+        }
+        if counts.records > 0 && counts.failed > 0 {
+            screen.warn(format!("these lines have failed: {}", counts.failed_ranges(files)));
+        }
+    }
+
     /// The first error, if any record failed.
     pub(crate) fn into_result(self) -> Result<(), Failure> {
         let counts = self.counts();
@@ -97,7 +118,15 @@ impl Counts {
             Ok(first) => *first,
             Err(error) => {
                 self.failed += count;
-                self.first_error.get_or_insert_with(|| error.clone());
+                if self.first_error.is_none() {
+                    self.first_error = Some(error.clone());
+                    self.invalid_line =
+                        report.invalid_index.and_then(|index| report.tags.get(index)).copied().map(LineId);
+                }
+                self.failed_lines.extend(report.tags.iter().copied().map(LineId));
+                while self.failed_lines.len() > FAILED_LINES_MAX {
+                    self.failed_lines.pop_last();
+                }
                 return;
             }
         };
@@ -112,6 +141,29 @@ impl Counts {
             partition.first_offset = Some(partition.first_offset.map_or(first, |known| known.min(first)));
             partition.last_offset = partition.last_offset.max(Some(first + count as i64 - 1));
         }
+    }
+
+    /// For example `a.txt:3-7, 9, b.txt:1, and 20 later records`.
+    fn failed_ranges(&self, files: &[PathBuf]) -> String {
+        let lines = Vec::from_iter(self.failed_lines.iter().copied());
+        let (mut parts, mut named, mut last_file) = (Vec::new(), 0, None);
+        for range in lines.chunk_by(|line, next| line.0 + 1 == next.0).take(NAMED_RANGES_MAX) {
+            let (file, first) = (range[0].file(files), range[0].number());
+            let name = if last_file.replace(file) == Some(file) {
+                String::new()
+            } else {
+                format!("{}:", file.display())
+            };
+            parts.push(match range.len() as u64 {
+                1 => format!("{name}{first}"),
+                count => format!("{name}{first}-{}", first + count - 1),
+            });
+            named += range.len() as u64;
+        }
+        if self.failed > named {
+            parts.push(format!("and {}", units::plural((self.failed - named) as i64, "later record")));
+        }
+        parts.join(", ")
     }
 
     fn line(&self, topic: &str) -> String {
@@ -167,9 +219,24 @@ mod tests {
             record_count,
             batch_bytes: 100,
             append_times: &[],
+            tags: &[],
+            invalid_index: None,
             finished_at: Instant::now(),
             result,
         });
+    }
+
+    #[test]
+    fn failed_lines_are_merged_and_limited() {
+        let ranges = |lines: Vec<(u64, u64)>| {
+            let failed_lines =
+                BTreeSet::from_iter(lines.iter().map(|(file, line)| LineId::new(*file, *line)));
+            let counts = Counts { failed: lines.len() as u64, failed_lines, ..Counts::default() };
+            counts.failed_ranges(&["a".into(), "b".into()])
+        };
+        assert_eq!(ranges(vec![(0, 4), (0, 3), (0, 9), (1, 1), (1, 2)]), "a:3-4, 9, b:1-2");
+        let scattered = ranges((1..=120).map(|line| (0, 2 * line)).collect());
+        assert!(scattered.ends_with(", 198, 200, and 20 later records"), "{scattered}");
     }
 
     #[test]

@@ -20,6 +20,7 @@ const CHUNK_LINES_MAX: usize = 1024;
 const AHEAD_LINE_BYTES_MAX: usize = 32 * 1024;
 /// A chunk has the lines that end in one buffer.
 const BUFFER_BYTES: usize = 128 * 1024;
+const STANDARD_INPUT: &str = "standard input";
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// How the input is divided into records.
@@ -36,11 +37,38 @@ pub(crate) enum Framing {
 
 /// `file:line`, for messages.
 #[derive(Debug)]
-pub(crate) struct Location(Arc<Path>, u64);
+pub(crate) struct Location(Arc<Path>, LineId);
+
+impl Location {
+    pub(crate) fn id(&self) -> LineId {
+        self.1
+    }
+}
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.0.display(), self.1)
+        write!(f, "{}:{}", self.0.display(), self.1.number())
+    }
+}
+
+/// The index of a file and the number of a line, as one number that can be the tag of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LineId(pub(crate) u64);
+
+impl LineId {
+    const NUMBER_BITS: u32 = 40;
+
+    pub(crate) fn new(file_index: u64, number: u64) -> Self {
+        Self(file_index << Self::NUMBER_BITS | number)
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.0 % (1 << Self::NUMBER_BITS)
+    }
+
+    /// Its file among those of [`read_lines`].
+    pub(crate) fn file(self, files: &[PathBuf]) -> &Path {
+        files.get((self.0 >> Self::NUMBER_BITS) as usize).map_or(Path::new(STANDARD_INPUT), PathBuf::as_path)
     }
 }
 
@@ -95,10 +123,10 @@ pub(crate) fn read_lines(
     // Not joined: the thread ends when the receiver is dropped, or with the process if a read blocks.
     std::thread::spawn(move || {
         let result =
-            standard.map_or(Ok(()), |mut input| reader.read(Path::new("standard input"), &mut input));
-        let result = files.iter().fold(result, |result, path| {
+            standard.map_or(Ok(()), |mut input| reader.read(Path::new(STANDARD_INPUT), 0, &mut input));
+        let result = files.iter().zip(0..).fold(result, |result, (path, index)| {
             result?;
-            reader.read(path, &mut File::open(path).map_err(|error| Failure::file(path, &error))?)
+            reader.read(path, index, &mut File::open(path).map_err(|error| Failure::file(path, &error))?)
         });
         reader.chunk.extend(result.err().map(Err));
         reader.send_chunk();
@@ -115,16 +143,17 @@ struct LineReader {
 
 impl LineReader {
     /// Reads one file to its end, or until the receiver is dropped.
-    fn read(&mut self, path: &Path, input: &mut dyn Read) -> Result<(), Failure> {
+    fn read(&mut self, path: &Path, index: u64, input: &mut dyn Read) -> Result<(), Failure> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
         let failed = |error| Failure::file(path, &error);
         // UTF-8 never begins with these bytes. It is read line by line, so that it can have any size and can come from a pipe
         // that stays open.
         if self.framing == Framing::Text && matches!(input.fill_buf().map_err(failed)?, [0xfe | 0xff, ..]) {
             let text = text::read_from(input).map_err(failed)?;
-            return self.read(path, &mut text.as_bytes());
+            return self.read(path, index, &mut text.as_bytes());
         }
         let (file, mut number) = (Arc::<Path>::from(path), 0_u64);
+        let locate = |number| Location(Arc::clone(&file), LineId::new(index, number));
         // The location and the text of an object whose last line is still to come.
         let mut open: Option<(Location, String)> = None;
         let bytes_max = self.bytes_max;
@@ -168,15 +197,15 @@ impl LineReader {
                 number += 1;
                 let warning =
                     (self.framing == Framing::Bytes && number == 1).then(|| warning(&bytes, has_line_feed));
-                self.send(Location(Arc::clone(&file), number), bytes, bytes_read, warning.flatten());
+                self.send(locate(number), bytes, bytes_read, warning.flatten());
                 continue;
             }
             for line in bytes.split(|byte| *byte == b'\r') {
                 number += 1;
-                let location = Location(Arc::clone(&file), number);
+                let location = locate(number);
                 let Some(text) = std::str::from_utf8(line).ok().filter(|text| !text.contains('\0')) else {
                     return Err(Failure::new(format!(
-                        "{location}: the line is not UTF-8; save the file as UTF-8"
+                        "{location}: the line is not UTF-8, or contains a zero byte; save the file as UTF-8"
                     )));
                 };
                 let text = text.trim_start_matches('\u{feff}');

@@ -143,6 +143,22 @@ fn input_errors_name_the_line() {
 }
 
 #[test]
+fn produce_names_the_lines_that_are_not_written() {
+    each_broker(|broker| {
+        broker.run("topics create partly -p 2 -c cleanup.policy=compact").ok();
+        let input = br#"{"key":"a","value":"1","partition":0}
+{"key":"b","value":"2","partition":1}
+{"value":"3","partition":1}
+{"key":"d","value":"4","partition":0}
+{"key":"e","value":"5","partition":1}"#;
+        let error = broker.run_with("produce partly --format json -X linger.ms=5000", input).failed(1);
+        assert!(error.contains("standard input:3 is invalid"), "{error}");
+        assert!(error.contains("these lines have failed: standard input:2-3, 5\n"), "{error}");
+        assert_eq!(broker.run("consume partly --from earliest -e -f %v").ok(), "14");
+    });
+}
+
+#[test]
 fn produces_from_several_files() {
     let directory = tempfile::tempdir().unwrap();
     let files = ["one", "two"].map(|name| directory.path().join(name));

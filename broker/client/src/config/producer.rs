@@ -74,6 +74,10 @@ pub struct BatchReport<'a> {
     pub batch_bytes: usize,
     /// When each record was appended, in order; empty unless `track_latency` is set.
     pub append_times: &'a [Instant],
+    /// The tags of its records, in order.
+    pub tags: &'a [u64],
+    /// The index of the first record that the broker has named as invalid.
+    pub invalid_index: Option<usize>,
     /// When the response arrived.
     pub finished_at: Instant,
     /// Offset of the first record (-1 if unknown), or the error.

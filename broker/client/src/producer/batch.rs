@@ -83,6 +83,9 @@ pub(super) struct Batch {
     content: Content,
     pub(super) count: usize,
     pub(super) append_times: Vec<std::time::Instant>,
+    pub(super) tags: Vec<u64>,
+    /// The index of the first record that the broker has named as invalid.
+    pub(super) invalid_index: Option<usize>,
     /// The batch's share of `buffer.memory`.
     memory: Option<OwnedSemaphorePermit>,
 }
@@ -111,6 +114,8 @@ impl Batch {
             content: Content::Filling(BatchBuilder::with_capacity(options, capacity_bytes)),
             count: 0,
             append_times: Vec::new(),
+            tags: Vec::new(),
+            invalid_index: None,
             memory: Some(memory),
         }
     }
@@ -123,10 +128,11 @@ impl Batch {
         if self.is_closed || is_full {
             return None;
         }
-        let Record { key, value, headers, due_at, .. } = new.record;
+        let Record { key, value, headers, due_at, tag, .. } = new.record;
         let index = builder.append(new.timestamp_ms, key, value, headers);
         self.count = builder.count();
         self.is_closed = builder.size_bytes() >= settings.batch_bytes;
+        self.tags.extend(tag);
         if settings.track_latency {
             self.append_times.push(due_at.unwrap_or_else(std::time::Instant::now));
         }
@@ -209,6 +215,8 @@ impl Batch {
             content: Content::Encoded(second),
             count: self.count - middle,
             append_times: self.append_times.split_off(middle.min(self.append_times.len())),
+            tags: self.tags.split_off(middle.min(self.tags.len())),
+            invalid_index: None,
             memory: None,
         };
         (self.content, self.count) = (Content::Encoded(first), middle);

@@ -69,6 +69,8 @@ pub struct Record<'a> {
     /// When the record was scheduled, for [`crate::config::BatchReport::append_times`]; `None` means now.
     /// Load generators use it to measure latency from the schedule.
     pub due_at: Option<std::time::Instant>,
+    /// The caller's number for the record, for [`crate::config::BatchReport::tags`]. Give one to all records, or to none.
+    pub tag: Option<u64>,
 }
 
 impl<'a> Record<'a> {
@@ -83,6 +85,7 @@ impl<'a> Record<'a> {
             value: None,
             headers: &[],
             due_at: None,
+            tag: None,
         }
     }
 }

@@ -335,9 +335,13 @@ impl Sender {
             .filter_map(|topic| Some((ids.name(topic.name, topic.topic_id)?, topic.partition_responses)));
         let results = by_partition(topics, |partition| (partition.index, partition));
         let mut results: HashMap<TopicPartition, PartitionProduceResponse> = results.into_iter().collect();
-        for (partition, batch) in sent {
+        for (partition, mut batch) in sent {
             let outcome = match results.remove(&partition.name) {
-                Some(result) => outcome(&partition.name, result),
+                Some(result) => {
+                    let invalid = result.record_errors.first();
+                    batch.invalid_index = invalid.and_then(|record| record.batch_index.try_into().ok());
+                    outcome(&partition.name, result)
+                }
                 None if self.config.acks == Acks::None => BatchOutcome::Written(Written::UNKNOWN_OFFSET),
                 None => BatchOutcome::Retry(ClientError::Unknown {
                     what: format!("{} in the response to Produce", partition.name),
@@ -379,6 +383,8 @@ impl Sender {
                 record_count: batch.count,
                 batch_bytes: batch.size_bytes(),
                 append_times: &batch.append_times,
+                tags: &batch.tags,
+                invalid_index: batch.invalid_index,
                 finished_at: std::time::Instant::now(),
                 result: result.clone().map(|written| written.base_offset),
             });

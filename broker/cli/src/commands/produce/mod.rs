@@ -145,6 +145,7 @@ pub(super) async fn run(
     }
     let closed = producer.close(if is_interrupted { STOP_TIMEOUT } else { CLOSE_MARGIN }).await;
     stats.show(&args.topic, screen);
+    stats.show_failed_lines(&args.files, screen);
     let unacknowledged =
         |_| Failure::new("no acknowledgement for the last records; they may not have been written");
     let delivered = closed.map_err(unacknowledged).and(stats.into_result());
@@ -303,6 +304,7 @@ async fn send_lines(
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &record.headers,
+            tag: Some(location.id().0),
             ..Record::to(&args.topic)
         };
         if is_interactive {
