@@ -99,9 +99,42 @@ pub(crate) async fn commit(
         GroupKind::Share if offsets.is_empty() => return Ok(()),
         GroupKind::Share => session.admin().alter_share_group_offsets(group, Vec::from_iter(offsets)).await?,
     };
-    for (partition, result) in results {
-        result
-            .map_err(|error| Failure::with_context(format!("cannot set the offset of {partition}"), error))?;
+    check_results(results)
+}
+
+/// The coordinator decides for each partition, so a failure says what has changed nevertheless.
+fn check_results(results: Vec<(TopicPartition, Result<(), ClientError>)>) -> Result<(), Failure> {
+    let changed = results.iter().filter(|(_, result)| result.is_ok()).count();
+    let mut failures = results.into_iter().filter_map(|(partition, result)| Some((partition, result.err()?)));
+    let Some((partition, error)) = failures.next() else { return Ok(()) };
+    let others = match failures.count() {
+        0 => String::new(),
+        count => format!(" and {}", units::plural(count as i64, "other partition")),
+    };
+    let mut failure = Failure::with_context(format!("cannot set the offset of {partition}{others}"), error);
+    if changed > 0 {
+        failure.message +=
+            &format!("; the reset was applied to {}", units::plural(changed as i64, "partition"));
     }
-    Ok(())
+    Err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reset_that_fails_in_part_says_what_has_changed() {
+        let message = |outcomes: &[bool]| {
+            let result = |(index, is_set): (i32, &bool)| {
+                (TopicPartition::new("t", index), is_set.then_some(()).ok_or(ClientError::Closed))
+            };
+            check_results((0..).zip(outcomes).map(result).collect()).err().map(|failure| failure.message)
+        };
+        assert_eq!(message(&[true, true]), None);
+        assert!(!message(&[false]).unwrap().contains("applied"));
+        let partly = message(&[true, false, false]).unwrap();
+        assert!(partly.starts_with("cannot set the offset of t-1 and 1 other partition: "), "{partly}");
+        assert!(partly.ends_with("; the reset was applied to 1 partition"), "{partly}");
+    }
 }
