@@ -107,6 +107,15 @@ def test_a_target_that_would_change_the_records_is_refused(cluster):
     assert cluster.out("topics copy orders used --append --field customer.id=7") == "copied 9 records to used\n"
 
 
+def test_load_continues_after_a_refused_record_as_its_hint_says(cluster, tmp_path):
+    cluster.run("topics create refusing --partitions 1 --config cleanup.policy=compact")
+    file = tmp_path / "keyless.json"
+    file.write_text('{"partition": 0, "value": "no key"}\n')
+    assert "change the topic so that it accepts the record; then run" in cluster.error(f"topics load refusing {file}")
+    cluster.run("config set topic refusing cleanup.policy=delete --yes")
+    assert "loaded 1 " in cluster.out(f"topics load refusing {file}")
+
+
 def test_a_file_keeps_null_empty_and_binary_data(cluster, orders):
     cluster.run("topics save orders last.jsonl --from -10")
     assert cluster.out("topics load last last.jsonl") == "loaded 30 records to last\n"

@@ -9,6 +9,7 @@ use millrace_client::{
     Admin, ConfigEntry, IsolationLevel, NewTopic, ProducerConfig, Record, TopicPartition, TopicView,
     partitions_of, units,
 };
+use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BatchBuilder, Compression, ProducerState, add_sequence};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -33,6 +34,8 @@ use crate::terminal::screen::Screen;
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 64;
 const SAMPLED_PARTITIONS: usize = 3;
+/// A changed source cannot continue an earlier run.
+const INVALID_RECORD_REMEDY: &str = "to correct the record, start again with a new topic; otherwise change the topic so that it accepts the record";
 
 /// What a new topic takes over from the source.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -315,11 +318,11 @@ impl Writer {
             let Some(result) = requests.join_next().await else { return Ok(()) };
             let (partition, count, offset) = result.map_err(|error| Failure::new(error.to_string()))?;
             let offset = offset.map_err(|error| {
+                let is_invalid = error.code() == Some(ErrorCode::INVALID_RECORD);
                 let failure = Failure::with_context(format!("cannot write to {partition}"), error);
-                let hint = failure
-                    .hint
-                    .as_ref()
-                    .map_or_else(|| AGAIN.to_owned(), |hint| format!("{hint}; then {AGAIN}"));
+                let remedy = is_invalid.then_some(INVALID_RECORD_REMEDY).or(failure.hint.as_deref());
+                let hint =
+                    remedy.map_or_else(|| AGAIN.to_owned(), |remedy| format!("{remedy}; then {AGAIN}"));
                 failure.hint(hint)
             })?;
             let progress = self.checkpoint.partitions.entry(partition.partition).or_default();
