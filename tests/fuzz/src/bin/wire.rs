@@ -46,10 +46,11 @@ fn decode_frame(frame: &[u8]) {
     );
 }
 
-fn round_trip<M: Message + PartialEq + Debug>(reader: &mut Reader, version: i16) {
+fn round_trip<M: Message + Debug>(reader: &mut Reader, version: i16) {
     let Ok(message) = M::decode(reader, version) else { return };
     let again: M = decode_from_bytes(encode_to_bytes(&message, version).unwrap(), version).unwrap();
-    assert_eq!(again, message);
+    // A quota can be NaN, which is not equal to itself.
+    assert_eq!(format!("{again:?}"), format!("{message:?}"));
 }
 
 /// The requests that Kafka's classes have written, and a header for each API.
