@@ -68,7 +68,7 @@ class Brokers(Cluster):
         return ",".join(broker.bootstrap for broker in self.brokers if broker.process)
 
     def run(self, command: str, text: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
-        argv = [MILLRACE, *command.split(), "-b", self.running()]
+        argv = [MILLRACE, *command.split(), "--bootstrap-server", self.running()]
         done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         assert not check or done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         return done

@@ -123,6 +123,7 @@ def test_make_install_installs_all_tools(tmp_path):
         program.name: subprocess.run([program, "--version"], check=True, capture_output=True, text=True, timeout=60).stdout.strip()
         for program in (tmp_path / "bin").glob("kafka-*")
     }
-    assert len(versions) == 40 and set(versions.values()) == {"4.1.1"}, versions
+    assert len(versions) == 40, versions
+    assert versions == {name: "4.4.0" if "share" in name else "4.1.1" for name in versions}
     completions = (tmp_path / "share" / "bash-completion" / "completions" / "millrace").read_text()
     assert "complete -o nospace" in completions
