@@ -1,6 +1,6 @@
 # The image for those who build with Docker or Podman: the very files that `make image` packs without either.
 #   podman build --format docker -t millrace . && podman run -p 9092:9092 millrace
-FROM docker.io/library/rust:1.95-slim-bookworm AS build
+FROM docker.io/library/rust:1.100-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates gcc g++ libc6-dev make python3 \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src

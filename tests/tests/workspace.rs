@@ -39,7 +39,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "millrace-storage",
-        &["millrace-client", "millrace-log", "millrace-metadata", "millrace-protocol", "millrace-runtime"],
+        &[
+            "millrace-client",
+            "millrace-log",
+            "millrace-metadata",
+            "millrace-protocol",
+            "millrace-runtime",
+            "millrace-security",
+        ],
     ),
     ("millrace-schemas", &[]),
     ("millrace-runtime", &[]),

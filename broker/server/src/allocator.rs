@@ -4,9 +4,6 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-// Links the function below.
-use mimalloc as _;
-
 /// How often a thread releases its free memory.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A thread that parks this often in an interval would use its free memory again at once, and pay with page faults.
@@ -16,12 +13,6 @@ const BUSY_INTERVALS_MAX: u32 = 10;
 /// A thread for blocking work keeps its free pages until it ends. tokio uses idle threads in turn, so its default
 /// of 10 s keeps dozens alive.
 pub(crate) const THREAD_IDLE_MAX: Duration = Duration::from_millis(300);
-
-#[allow(unsafe_code, reason = "the crate mimalloc does not have this call")]
-// SAFETY: the function takes no pointer, and any thread may call it at any time.
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-}
 
 thread_local! {
     static INTERVAL_START: Cell<Instant> = Cell::new(Instant::now());
@@ -42,6 +33,6 @@ pub(crate) fn release_free_memory() {
     if PARKS.take() >= BUSY_PARKS && elapsed < 2 * INTERVAL && busy_intervals < BUSY_INTERVALS_MAX {
         BUSY_INTERVALS.set(busy_intervals + 1);
     } else {
-        mi_collect(true);
+        mimalloc::collect(true);
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn status(
         observed_generation: input.generation,
         group_id: Some(group.id.clone()),
         // Kafka's name for a group that does not exist, "Dead", looks like a failure.
-        state: Some(observation.state.clone()).filter(|_| observation.exists()),
+        state: observation.exists().then(|| observation.state.clone()),
         members: Some(observation.members),
         assignor: Some(observation.assignor.clone()).filter(|assignor| !assignor.is_empty()),
         worst_partition: worst_partition(before, observation, lag_records),

@@ -13,14 +13,12 @@ fn murmur2(data: &[u8]) -> i32 {
     const MIX: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
     let mut hash = SEED ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut word = word.iter().rev().fold(0_u32, |sum, byte| sum << 8 | u32::from(*byte));
-        word = word.wrapping_mul(MIX);
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        let mut word = u32::from_le_bytes(*word).wrapping_mul(MIX);
         word ^= word >> 24;
         hash = hash.wrapping_mul(MIX) ^ word.wrapping_mul(MIX);
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         hash ^= rest.iter().rev().fold(0_u32, |sum, byte| sum << 8 | u32::from(*byte));
         hash = hash.wrapping_mul(MIX);

@@ -58,7 +58,7 @@ impl Partition {
 
         let now_ms = steady_ms();
         let next_due = |due_ms| (due_ms <= now_ms).then_some(now_ms + config.ms);
-        if self.flushes().due_ms.fetch_update(Ordering::AcqRel, Ordering::Acquire, next_due).is_ok() {
+        if self.flushes().due_ms.try_update(Ordering::AcqRel, Ordering::Acquire, next_due).is_ok() {
             let partition = Weak::clone(&self.this);
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(config.ms.unsigned_abs())).await;

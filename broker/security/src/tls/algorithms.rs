@@ -19,10 +19,17 @@ const SHA2: &[u8] = b"\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02";
 const NULL: &[u8] = b"\x05\x00";
 const SEQUENCE: u8 = 0x30;
 
+/// The cryptography of TLS. ring has no post-quantum key exchange, but decrypts in half the time of aws-lc-rs.
+#[must_use]
+#[expect(deprecated)]
+pub fn default_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// The algorithms of rustls, and RSA-PSS in the other forms of RFC 4055. rustls compares the bytes of identifiers, and
 /// knows only the form that public CAs use.
 pub(super) static ALL: LazyLock<Vec<&'static dyn SignatureVerificationAlgorithm>> = LazyLock::new(|| {
-    let mut all = rustls::crypto::ring::default_provider().signature_verification_algorithms.all.to_vec();
+    let mut all = default_provider().signature_verification_algorithms.all.to_vec();
     for (hash, salt_bytes, parameters) in [
         (1, 32, &signature::RSA_PSS_2048_8192_SHA256),
         (2, 48, &signature::RSA_PSS_2048_8192_SHA384),

@@ -4,11 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::{PrincipalMapper, TlsError};
+use super::{PrincipalMapper, TlsError, default_provider};
 use crate::Secret;
 
 /// Where the images of Apache Kafka and Confluent expect the files that `KAFKA_SSL_KEYSTORE_FILENAME` and the like name.
@@ -231,7 +231,7 @@ fn versions(names: &[&str]) -> Result<Vec<&'static SupportedProtocolVersion>, Tl
 
 /// Lists for Java often have suites that rustls lacks. Leaving them out enables nothing that the list does not name.
 fn provider(names: &[&str], warnings: &mut Vec<TlsError>) -> Result<CryptoProvider, TlsError> {
-    let mut provider = ring::default_provider();
+    let mut provider = default_provider();
     if names.is_empty() {
         return Ok(provider);
     }

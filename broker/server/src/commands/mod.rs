@@ -63,7 +63,6 @@ struct ServeArguments {
 ///
 /// The exit status is 0 for success, 1 for a failure, and 2 for invalid arguments or an invalid configuration. Kafka's
 /// tools have Kafka's exit status.
-#[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     // `kafka-topics --list` or `millrace kafka-topics --list`.
     for (position, name) in arguments.iter().take(2).enumerate() {

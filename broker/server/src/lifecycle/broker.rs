@@ -450,7 +450,7 @@ impl BrokerLifecycle {
                 Ok(response) if response.error_code.is_err() || response.should_shut_down => break,
                 Ok(_) if started.elapsed() < SHUTDOWN_MAX => None,
                 Ok(_) => Some("the controller has not moved them in time".to_owned()),
-                Err(error) => Some(error.to_string()).filter(|_| started.elapsed() >= HEARTBEAT_TIMEOUT),
+                Err(error) => (started.elapsed() >= HEARTBEAT_TIMEOUT).then(|| error.to_string()),
             };
             if let Some(reason) = reason {
                 warn!("stopping although this broker still leads partitions: {reason}");

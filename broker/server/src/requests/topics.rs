@@ -302,7 +302,7 @@ fn refuse_deletion(
         Err(code) => code,
         Ok(()) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
     };
-    Some(refusal(Some(name).filter(|_| may_describe || topic.name.is_some()), code))
+    Some(refusal((may_describe || topic.name.is_some()).then_some(name), code))
 }
 
 /// The result for `_schemas` while the registry writes it.

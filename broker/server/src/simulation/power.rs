@@ -150,7 +150,7 @@ fn a_group_skips_nothing_after_it_has_committed_records_without_acknowledgements
         };
         tokio::spawn(async move {
             let producer = Producer::new(config).await.unwrap();
-            for number in 0_u64.. {
+            for number in 0..=u64::MAX {
                 let value = number.to_string();
                 producer.send(Record { value: Some(value.as_bytes()), ..Record::to("t") }).await.ok();
                 sleep(PAUSE_MAX).await;

@@ -54,7 +54,7 @@ struct Led {
 /// Makes the steps of all holds, until it is cancelled.
 pub async fn release_holds(service: Arc<Service>) {
     let mut led = BTreeMap::new();
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         next_tick(INTERVAL).await;
         let image = service.metadata.load();
         let held = service.partitions.holds().all().into_iter();

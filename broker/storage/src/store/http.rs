@@ -43,7 +43,7 @@ impl Http {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(Tls::system_certificates());
         let tls =
-            rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+            rustls::ClientConfig::builder_with_provider(Arc::new(millrace_security::tls::default_provider()));
         let tls =
             tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         let mut tcp = connect::HttpConnector::new();

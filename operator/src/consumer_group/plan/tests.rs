@@ -80,7 +80,7 @@ impl Operator {
         now: Instant,
     ) -> Report {
         let mut observed = Observed::new(&self.resource, &self.group, &self.status, seen);
-        (observed.target, observed.pods) = (found(replicas), Some(pods).filter(|_| observed.has_target()));
+        (observed.target, observed.pods) = (found(replicas), observed.has_target().then_some(pods));
         observed.judgement = Some(judgement);
 
         let now = self.at(now);

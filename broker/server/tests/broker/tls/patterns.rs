@@ -68,7 +68,7 @@ fn patterns_mean_what_they_mean_in_java() {
         for subject in SUBJECTS {
             // Anchors at line breaks have no translation, so these clients are refused.
             let is_refused = rule.contains("(?m)") && (subject.is_empty() || subject.contains('\u{85}'));
-            let expected = Some(names.next().unwrap()).filter(|_| !is_refused);
+            let expected = (!is_refused).then_some(names.next().unwrap());
             assert_eq!(mapper.name(subject).as_deref(), expected, "{rule} for {subject}");
         }
     }
