@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests start a Kubernetes node of their own. The runner's first process, `tail`, would not reap orphans.
       options: --privileged --init
       volumes:
@@ -53,7 +53,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       # With the system's own make and bash.
       - run: PATH="$HOME/.cargo/bin:/usr/bin:/bin" make broker
       - name: Start a broker, produce and consume

@@ -32,6 +32,9 @@ jobs:
           version: v0.31.0
           kubectl_version: v1.35.0
           install_only: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make demo
       - name: The dashboard is Grafana's home page
         run: curl --fail --silent --show-error http://127.0.0.1:19090/api/dashboards/home | jq --exit-status '.dashboard.uid == "millrace"'

@@ -15,7 +15,7 @@ jobs:
     # The most that GitHub allows.
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests start a Kubernetes node of their own. The runner's first process, `tail`, would not reap orphans.
       options: --privileged --init
       volumes:

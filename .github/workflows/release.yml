@@ -45,7 +45,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       # It would double the size of target/, and GitHub guarantees only 14 GB.
@@ -53,7 +53,9 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y --no-install-recommends python3-venv
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make test
 
   linux:
@@ -68,15 +70,16 @@ jobs:
     timeout-minutes: 150
     container:
       # Binaries that were built on Debian 12 run on all newer distributions.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       TAG: ${{ needs.version.outputs.tag }}
     steps:
       - uses: actions/checkout@v6
       - run: .ci/prepare-release "$TAG" "$GITHUB_REPOSITORY"
-      - name: Install Python for the training, the image and the wheel
-        run: apt-get update && apt-get install -y --no-install-recommends python3-venv
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: rustup component add llvm-tools
       - run: make image PROFILE=dist PGO=1
       - run: |
@@ -133,7 +136,10 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: .ci/prepare-release "$TAG" "$GITHUB_REPOSITORY"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: make build archive PROFILE=dist DIST=dist
       - run: MILLRACE_BIN=target/dist/millrace tests/bin/installation archive
       - run: |
@@ -166,6 +172,9 @@ jobs:
           pattern: build-*
           path: dist
           merge-multiple: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Add the Python client, the chart, the checksums and the notes
         run: |
           .ci/prepare-release "$TAG" "$GITHUB_REPOSITORY"
@@ -240,6 +249,9 @@ jobs:
             echo "::error::The download without a login has failed. Make both packages public in their settings, and repeat this job."
             exit 1
           fi
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - name: Anyone can install the wheel
         run: |
           python3 -m venv venv

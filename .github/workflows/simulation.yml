@@ -13,7 +13,7 @@ jobs:
   simulate:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
       - run: make simulate SEEDS=20000

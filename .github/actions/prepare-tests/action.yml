@@ -1,5 +1,5 @@
 name: Prepare the tests
-description: Adds what the tests need to a privileged container of rust:1.95-bookworm, which mounts /lib/modules and /host/android.
+description: Adds what the tests need to a privileged container of rust:1.100-bookworm, which mounts /lib/modules and /host/android.
 
 runs:
   using: composite
@@ -13,18 +13,24 @@ runs:
     - name: Allow Git to read the checkout
       shell: bash
       run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
     - name: Install packages, and load the kernel module that Services of Kubernetes need
       shell: bash
       run: |
         apt-get update
-        apt-get install -y --no-install-recommends kmod python3-venv
+        apt-get install -y --no-install-recommends kmod
         modprobe br_netfilter
         tests/kube/cluster check
-    # Debian 12 has Go 1.19 and Node.js 18, which are too old for the clients and for Azurite.
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         cache: false
     - uses: actions/setup-node@v6
       with:
-        node-version: 20
+        node-version: 26
