@@ -51,7 +51,7 @@ class Job:
     def codec(self) -> str:
         return self.settings.get("compression.type", "none")
 
-    def scaled(self, factor: float) -> "Job":
+    def scaled(self, factor: float) -> Job:
         return dataclasses.replace(self, produce=round(self.produce * factor), consume=round(self.consume * factor))
 
 

@@ -86,7 +86,7 @@ class Broker(compare.Millrace):
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition(f"{field}:")[2].split()[0]) / 1024
 
-    def wait_for(self, what: str, condition: Callable[["Broker"], bool]) -> None:
+    def wait_for(self, what: str, condition: Callable[[Broker], bool]) -> None:
         deadline = time.monotonic() + DEADLINE_S
         while self.process.exit_code() is None and time.monotonic() < deadline:
             with contextlib.suppress(OSError):

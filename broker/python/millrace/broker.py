@@ -1,7 +1,5 @@
 """One broker process, with ports and a data directory of its own."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -15,12 +13,9 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from importlib import metadata
 from pathlib import Path
-from typing import TYPE_CHECKING, Union
+from typing import Self
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-Settings = Mapping[str, Union[str, int, float, bool]]
+Settings = Mapping[str, str | int | float | bool]
 """Settings of a broker with Kafka's names, such as `{"num.partitions": 3}`."""
 
 TIMEOUT_SECONDS = 60.0

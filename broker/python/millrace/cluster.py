@@ -1,7 +1,5 @@
 """Several broker processes that form a cluster."""
 
-from __future__ import annotations
-
 import subprocess
 
 from millrace.broker import (

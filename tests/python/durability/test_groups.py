@@ -33,7 +33,7 @@ DEADLINE_S = 120
 
 
 class Member(Process):
-    def __init__(self, brokers: "Brokers", library: str, group: str, topic: str) -> None:
+    def __init__(self, brokers: Brokers, library: str, group: str, topic: str) -> None:
         self.library, self.output = library, brokers.directory / f"member-{len(brokers.members)}.out"
         environment, _, protocol = library.partition(":")
         require("kafka-libs" if environment == "java" else environment)

@@ -14,7 +14,7 @@ from harness.process import Process, run_python
 from harness.waiting import until
 
 SCRIPTS = Path(__file__).parent / "scripts"
-VERSIONS = {"kafka-python-2": "2.0.2", "kafka-python-3": "3.0.12"}
+VERSIONS = {"kafka-python-2": "2.0.2", "kafka-python-3": "3.0.13"}
 
 
 class Program(Process):

@@ -9,7 +9,7 @@ import random
 import subprocess
 import time
 from collections import Counter
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -100,7 +100,7 @@ def test_a_failed_run_that_is_sent_back_is_not_skipped(project: Project) -> None
 def test_workers_restore_their_schedules_and_remove_only_undeclared_ones(project: Project) -> None:
     def dispute(name: str, minutes: int) -> None:
         [job] = [job for job in schedule.jobs() if job.id == f"django:default:{name}"]
-        since = datetime.now(timezone.utc) - timedelta(minutes=minutes)  # noqa: UP017 (Python 3.10)
+        since = datetime.now(UTC) - timedelta(minutes=minutes)
         schedule.add(job.value, job_id=job.id, every=job.every, headers={"millrace-disputed": since.isoformat()})
 
     def disputed() -> int:

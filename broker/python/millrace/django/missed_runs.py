@@ -4,10 +4,8 @@ A run is thus skipped only for one that has started after its time, however late
 periodic job. The brokers have no conditional write, so a race can let a further run start, but cannot skip all of them.
 """
 
-from __future__ import annotations
-
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from millrace.django.backend import MillraceBackend
 from millrace.django.records import parse_time, run_header
@@ -52,7 +50,7 @@ def _claim(schedule: Schedule, job_id: str, planned: datetime, sent: datetime) -
             return planned in (winner, previous) or sent > started
 
         if number > 0 or first_uncovered in (None, planned):
-            times = [planned, stored.at, datetime.now(timezone.utc), winner or planned]
+            times = [planned, stored.at, datetime.now(UTC), winner or planned]
             annotate(schedule, stored, CLAIM_HEADER, " ".join(map(datetime.isoformat, times)))
         if planned == first_uncovered:
             break

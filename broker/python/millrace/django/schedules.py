@@ -1,7 +1,5 @@
 """The option SCHEDULES: checks its periodic tasks, and makes the brokers' periodic jobs match them."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re
@@ -10,7 +8,7 @@ import zoneinfo
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any
 
@@ -174,7 +172,7 @@ def _dispute(schedule: Schedule, job: ScheduledJob, patience: timedelta) -> bool
     if not patience:
         return True
 
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     since = parse_time((job.headers.get(DISPUTED_HEADER) or b"").decode(errors="replace"))
     if since is None:
         annotate(schedule, job, DISPUTED_HEADER, now.isoformat())

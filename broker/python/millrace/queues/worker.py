@@ -1,8 +1,6 @@
 """Runs the jobs of queues. Each thread holds one job at most, and acknowledges it in its request for the next one. The thread
 that calls `Worker.run` renews the locks."""
 
-from __future__ import annotations
-
 import base64
 import inspect
 import os
@@ -14,7 +12,7 @@ import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from http import HTTPStatus
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
@@ -36,7 +34,7 @@ SUMMARY_BYTES_MAX, TRACEBACK_BYTES_MAX = 1000, 3000
 CAUSES_MAX = 5
 # The most results of one thread that wait for the end of an outage.
 LATE_RESULTS_MAX = 16
-EPOCH = datetime.fromtimestamp(0, timezone.utc)
+EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Reject(Exception):
