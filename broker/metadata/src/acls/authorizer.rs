@@ -33,10 +33,22 @@ impl Requester {
 
     fn is_at(&self, acl: &Acl) -> bool {
         let is_in = |subnet: IpNet| self.host.parse().is_ok_and(|address: IpAddr| subnet.contains(&address));
-        acl.host == WILDCARD
-            || acl.host == self.host
-            || acl.host.contains('/') && acl.host.parse().is_ok_and(is_in)
+        acl.host == WILDCARD || acl.host == self.host || parse_subnet(&acl.host).is_some_and(is_in)
     }
+}
+
+/// As in Kafka, the decimal numbers of `010.1.2.0/24` may begin with zeros. `ipnet` refuses these, and a stored ACL that
+/// denies such a subnet must apply.
+pub(crate) fn parse_subnet(host: &str) -> Option<IpNet> {
+    let (address, bits) = host.split_once('/')?;
+    let (groups, numbers) = address.split_at(address.rfind(':').map_or(0, |colon| colon + 1));
+    let numbers: Vec<_> = numbers.split('.').map(without_leading_zeros).collect();
+    format!("{groups}{}/{bits}", numbers.join(".")).parse().ok()
+}
+
+fn without_leading_zeros(number: &str) -> &str {
+    let zeros = number.len() - number.trim_start_matches('0').len();
+    &number[zeros.min(number.len().saturating_sub(1))..]
 }
 
 /// The reason for a decision.

@@ -7,6 +7,7 @@ mod wire;
 
 use std::fmt;
 
+pub(crate) use self::authorizer::parse_subnet;
 pub use self::authorizer::{ANY_NODE, Authorizer, NODE_TYPE, Nodes, Requester, Rule};
 pub use self::image::AclsImage;
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashSet};
 
 use fastrand::Rng;
-use ipnet::IpNet;
 use millrace_protocol::messages::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use millrace_protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
@@ -14,7 +13,9 @@ use millrace_protocol::messages::metadata_records::{
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::{ApiError, Decision};
-use crate::acls::{Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceKind};
+use crate::acls::{
+    Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceKind, parse_subnet,
+};
 use crate::image::{ClusterImage, SUBNET_ACLS_LEVEL};
 
 /// ACLs that one request may create or delete (Kafka's `QuorumController.MAX_RECORDS_PER_USER_OP`).
@@ -87,7 +88,7 @@ fn validate_host(image: &ClusterImage, host: &str) -> Result<(), ApiError> {
     } else if image.metadata_version() < SUBNET_ACLS_LEVEL {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
-    } else if host.parse::<IpNet>().is_err() {
+    } else if parse_subnet(host).is_none() {
         let message = format!("Invalid CIDR notation '{host}': expected a subnet such as 192.168.0.0/24");
         Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
     } else {

@@ -214,7 +214,7 @@ fn acls_apply_to_subnets() {
     };
     assert_eq!(add(&mut cluster_at(31), DENY, "10.0.0.0/8"), ErrorCode::UNSUPPORTED_VERSION);
     let mut image = cluster_at(32);
-    for invalid in ["", "10.0.0.0/33", "10.0.0.0/", "example.com/8"] {
+    for invalid in ["", "10.0.0.0/33", "10.0.0.0/", "10..0.0/8", "0é.0.0.0/8", "example.com/8"] {
         assert_eq!(add(&mut image, DENY, invalid), ErrorCode::INVALID_REQUEST, "{invalid}");
     }
     for (permission, host) in [(ALLOW, "10.0.0.0/8"), (DENY, "010.1.2.3/24"), (ALLOW, "2001:db8::/32")] {
