@@ -21,27 +21,8 @@ use crate::wire::arbitrary::{Arbitrary, Entropy};
 const CASES: u32 = 128;
 const ENTROPY_BYTES_MAX: usize = 600;
 
-/// Versions that the crate does not have, because Kafka 4 removed them or a release after 4.1 added them. The golden files cover
-/// them. A name without `Request` or `Response` means both.
-const MISSING: [(&str, &[i16]); 17] = [
-    ("Produce", &[0, 1, 2]),
-    ("Fetch", &[0, 1, 2, 3]),
-    ("ListOffsets", &[11]),
-    ("OffsetCommitRequest", &[10]),
-    ("OffsetFetchRequest", &[10]),
-    ("ApiVersions", &[5]),
-    ("WriteTxnMarkers", &[2]),
-    ("TxnOffsetCommit", &[6]),
-    ("DescribeLogDirs", &[5]),
-    ("DeleteGroups", &[3]),
-    ("BrokerHeartbeat", &[2]),
-    ("ShareFetch", &[2]),
-    ("ShareAcknowledge", &[2]),
-    ("AddRaftVoter", &[1]),
-    ("WriteShareGroupState", &[1]),
-    ("ReadShareGroupStateSummary", &[1]),
-    ("DescribeShareGroupOffsets", &[1]),
-];
+/// Versions that the crate does not have, because Kafka 4 removed them. The golden files cover them.
+const MISSING: [(&str, &[i16]); 2] = [("Produce", &[0, 1, 2]), ("Fetch", &[0, 1, 2, 3])];
 
 /// Versions that are unstable in Kafka (`latestVersionUnstable`). The crate has only their responses.
 const UNSTABLE: [(&str, i16); 1] = [("InitProducerIdResponse", 6)];
@@ -55,11 +36,12 @@ const NULL_WHERE_ABSENT: [(&str, VersionRange); 4] = [
 ];
 
 /// Tagged fields that the crate ignores in versions without them. Here they are an error, as in Kafka.
-const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 19] = [
+const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 20] = [
     ("CreatePartitionsRequest", "hold"),
     ("CreatePartitionsResponse", "is_held"),
     ("BeginQuorumEpochResponse", "node_endpoints"),
     ("BrokerHeartbeatRequest", "offline_log_dirs"),
+    ("BrokerHeartbeatRequest", "cordoned_log_dirs"),
     ("EndQuorumEpochResponse", "node_endpoints"),
     ("FetchRequest", "replica_state"),
     ("FetchResponse", "diverging_epoch"),
@@ -220,18 +202,7 @@ macro_rules! apis {
     };
 }
 
-/// Passes the APIs that the crate has to `apis!`. It lacks those of Streams groups, and UnregisterController.
-macro_rules! common_apis {
-    ([$($kept:tt)*] $name:ident = 88, $module:ident :: $request:ident; $($rest:tt)*) => { common_apis! { [$($kept)*] $($rest)* } };
-    ([$($kept:tt)*] $name:ident = 89, $module:ident :: $request:ident; $($rest:tt)*) => { common_apis! { [$($kept)*] $($rest)* } };
-    ([$($kept:tt)*] $name:ident = 93, $($rest:tt)*) => { apis! { $($kept)* } };
-    ([$($kept:tt)*] $name:ident = $number:literal, $module:ident :: $request:ident; $($rest:tt)*) => {
-        common_apis! { [$($kept)* $name = $number, $module::$request;] $($rest)* }
-    };
-    ($($rows:tt)*) => { common_apis! { [] $($rows)* } };
-}
-
-for_each_api!(common_apis);
+for_each_api!(apis);
 
 #[test]
 fn headers() {
@@ -254,8 +225,6 @@ fn all_common_apis_and_versions_are_compared() {
     let compared: Vec<_> = pairs.iter().map(|(ours, _, _)| *ours).collect();
     let common: Vec<_> = k::ApiKey::iter().filter_map(|key| ApiKey::from_number(key as i16)).collect();
     assert_eq!(compared, common);
-    let others = ApiKey::ALL.iter().filter(|api| api.number() < 1000 && !compared.contains(api));
-    assert_eq!(others.map(|api| api.number()).collect::<Vec<_>>(), [88, 89, 93, 94]);
 
     for pair in pairs.iter().flat_map(|(_, _, pairs)| pairs) {
         let missing: Vec<_> = pair.ours.iter().filter(|version| !pair.theirs.contains(*version)).collect();
