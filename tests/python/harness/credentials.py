@@ -26,7 +26,8 @@ def run(*argv, **options) -> str:
 def create_ca(directory: Path, name: str) -> Path:
     """Returns NAME.crt. The key is in NAME.key."""
     certificate = directory / f"{name}.crt"
-    _request(name, "-keyout", certificate.with_suffix(".key"), "-out", certificate)
+    # Python refuses a CA without a key usage.
+    _request(name, "-keyout", certificate.with_suffix(".key"), "-out", certificate, "-addext", "keyUsage=critical,keyCertSign")
     return certificate
 
 
