@@ -186,6 +186,7 @@ def test_the_check_and_the_brokers_have_one_cron_grammar() -> None:
     pieces = [*"*?+,-/#LW0157", "*/", "#2", "#L", "1-5", "07", "31", "60", "sun", "sat", "-sun", "feb", "jul", "wed"]
     patterns = ["0 0 * * sat#1", "0 0 L * *", "0 0 LW * ?", "0 0 15W * *", "0 0 * * friL", "0 0 13 * +fri", "*/90 * * * *"]
     patterns += ["0 0 30 2 *", "0 0 31W 4 *", "0 0 20 * +mon#1", "0 0 * 2 mon#5", "0 0 1W * +sun", "0 0 30 2 *,1", "@daily"]
+    patterns += ["0 0 * * 5-6L", "0 0 * * */3L", "0 0 * * fri-sunL", "0 0 * * *L", "0 0 * * 5LL"]
     for _ in range(1500):
         fields = ["0", "0", "*", "*", "*"]
         fields[generator.choice([0, 1, 2, 2, 3, 4, 4, 4])] = "".join(generator.choices(pieces, k=generator.randint(1, 4)))

@@ -18,7 +18,7 @@ _WEEKDAY = _Field("weekday", 0, 7, ("sun", "mon", "tue", "wed", "thu", "fri", "s
 _VALUE = r"\d+|[a-z]{3}"
 _ELEMENT = re.compile(rf"(?P<only>{_VALUE})|(\*|(?P<first>{_VALUE})-(?P<last>{_VALUE}))(/(?P<step>\d+))?")
 # The weekdays, and which of them in a month.
-_NTH = re.compile(rf"(?!\*#)(.+)#(0*[1-5]|l)|({_VALUE})(l)")
+_NTH = re.compile(r"(?!\*#)(.+)#(0*[1-5]|l)|(?!\*l)([^#]+)(l)")
 _CHARACTERS_MAX = 500
 _STEP_MAX = 65_535
 
