@@ -1,5 +1,7 @@
 """One broker process, with ports and a data directory of its own."""
 
+from __future__ import annotations
+
 import os
 import shutil
 import signal

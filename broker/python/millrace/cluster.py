@@ -1,5 +1,7 @@
 """Several broker processes that form a cluster."""
 
+from __future__ import annotations
+
 import subprocess
 
 from millrace.broker import (

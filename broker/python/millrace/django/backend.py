@@ -1,6 +1,5 @@
 """Stores Django's tasks as JSON records in queues."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import json
@@ -13,7 +12,7 @@ from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from functools import lru_cache, partial
 from importlib import import_module
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -35,6 +34,8 @@ from millrace.django.records import new_record, planned_time
 from millrace.queues import Client, Limits, Queue, Schedule
 from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout, logger
 
+P = ParamSpec("P")
+R = TypeVar("R")
 RESULT_DAYS_MAX = 36_500
 DEFAULT_ATTEMPTS = 5
 # How long a task or a schedule that a worker does not know waits for a worker that does.
@@ -193,7 +194,7 @@ class MillraceBackend(BaseTaskBackend):
         queue = self._queue_for_enqueue(queue_name)
         return Schedule(queue.client, queue.topic).cancel(str(result_id))
 
-    def enqueue[**P, R](self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
+    def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         """Returns when the brokers have stored the task. In a transaction, the commit sends the task instead."""
         result = new_result(self, task, args, kwargs)
         record = new_record(result)
@@ -272,7 +273,7 @@ def _after_commit(databases: set[str], store: Callable[[], None], result: TaskRe
         connection.on_commit(partial(committed, alias, connection.run_on_commit))
 
 
-def new_result[**P, R](backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
+def new_result(backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
     """Checks a task that is being enqueued."""
     backend.validate_task(task)
     found = _task_at(task.module_path)

@@ -1,9 +1,13 @@
 """The limits of one task. They are not keywords of `@task`, because the backends that tests use would refuse those."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
+from typing import TypeVar
 
 from millrace.queues import Limits
 
+T = TypeVar("T")
 _ATTRIBUTE = "_millrace_limits"
 _DEFAULTS = Limits()
 
@@ -12,9 +16,7 @@ class LimitsError(ValueError):
     """A value of `@limits` is invalid."""
 
 
-def limits[T](
-    *, attempts: int | None = None, retry_delay: float | None = None, timeout: float | None = None
-) -> Callable[[T], T]:
+def limits(*, attempts: int | None = None, retry_delay: float | None = None, timeout: float | None = None) -> Callable[[T], T]:
     """Gives a task its own attempts, first pause and time limit, in seconds. It goes above or below `@task`."""
     try:
         chosen = Limits(attempts, retry_delay, timeout)

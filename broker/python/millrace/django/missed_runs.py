@@ -4,6 +4,8 @@ A run is thus skipped only for one that has started after its time, however late
 periodic job. The brokers have no conditional write, so a race can let a further run start, but cannot skip all of them.
 """
 
+from __future__ import annotations
+
 import time
 from datetime import UTC, datetime
 

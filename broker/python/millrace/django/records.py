@@ -1,6 +1,5 @@
 """Writes and reads the record of a task. Other programs can write one too."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import json

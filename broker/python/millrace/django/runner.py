@@ -1,6 +1,5 @@
 """Runs the task that a record names, with Django's signals and its rules for database connections."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import logging
@@ -11,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any
+from typing import Any, TypeVar
 
 from django.core.cache import caches
 from django.db import InterfaceError, OperationalError, close_old_connections, reset_queries
@@ -25,6 +24,7 @@ from millrace.django.records import is_run, parse_record, planned_time, project_
 from millrace.queues import Job, Limits, Reject, sentry
 from millrace.queues.worker import check_has_run
 
+T = TypeVar("T")
 DATABASE_PAUSES_SECONDS = (0, 1, 2)
 
 logger = logging.getLogger("millrace")
@@ -173,7 +173,7 @@ def _create_shared_backends() -> None:
                 handler[alias]
 
 
-def _reconnecting[T](write: Callable[[], T]) -> T:
+def _reconnecting(write: Callable[[], T]) -> T:
     """A connection that the server has closed must not cost an attempt, or repeat a task that has succeeded."""
     for pause in DATABASE_PAUSES_SECONDS:
         try:

@@ -1,5 +1,7 @@
 """The option SCHEDULES: checks its periodic tasks, and makes the brokers' periodic jobs match them."""
 
+from __future__ import annotations
+
 import inspect
 import json
 import re

@@ -1,5 +1,7 @@
 """The part of a worker that outlives a task's process: it decides whether a job runs, and records what the task could not."""
 
+from __future__ import annotations
+
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -1,13 +1,12 @@
 """A backend for the tests of an application. It needs no broker and no table."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
 from copy import copy, deepcopy
 from datetime import datetime
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 from django.core.signals import setting_changed
 from django.dispatch import receiver
@@ -29,6 +28,9 @@ from millrace.django.framework import (
 from millrace.django.records import aware_time
 from millrace.queues import Reject
 from millrace.queues.worker import check_has_run
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 # By backend and id. Django creates a backend for each thread, and a live server has several.
 _results: dict[str, dict[str, TaskResult[..., Any]]] = {}
@@ -58,7 +60,7 @@ class MemoryBackend(BaseTaskBackend):
     def clear(self) -> None:
         self._by_id.clear()
 
-    def enqueue[**P, R](self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
+    def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         result = new_result(self, task, args, kwargs)
         # As for a worker, the keys of a dictionary become texts.
         _update(result, **json.loads(json.dumps({"args": result.args, "kwargs": result.kwargs}, allow_nan=False)))

@@ -1,6 +1,5 @@
 """Continues the trace of `enqueue` in each attempt. It acts only if the application has imported OpenTelemetry or Sentry."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import sys

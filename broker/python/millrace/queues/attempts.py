@@ -1,5 +1,7 @@
 """The limits of a job, one attempt to run it, and the interface of the places where attempts run."""
 
+from __future__ import annotations
+
 import logging
 import math
 from collections.abc import Callable

@@ -1,5 +1,7 @@
 """The program of a worker's child process: it reads attempts from its connections, and answers each with a failure or None."""
 
+from __future__ import annotations
+
 import os
 import pkgutil
 import select

@@ -1,5 +1,7 @@
 """Requests to the HTTP API of a cluster: persistent connections, logins, and the change to another broker."""
 
+from __future__ import annotations
+
 import base64
 import json
 import os

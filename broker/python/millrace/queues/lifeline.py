@@ -1,5 +1,7 @@
 """Lets Linux kill a child's process group when the worker dies, so that a job's programs do not run beside its next attempt."""
 
+from __future__ import annotations
+
 import os
 import signal
 import sys

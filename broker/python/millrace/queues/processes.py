@@ -1,5 +1,7 @@
 """Runs jobs in child processes. The parent receives, renews and acknowledges, so nothing that a job does can prevent that."""
 
+from __future__ import annotations
+
 import math
 import os
 import select

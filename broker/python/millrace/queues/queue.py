@@ -1,5 +1,7 @@
 """A queue, which is a share group on one topic, and its jobs."""
 
+from __future__ import annotations
+
 import logging
 from collections.abc import Mapping
 from contextlib import suppress

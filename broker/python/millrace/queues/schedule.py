@@ -1,5 +1,7 @@
 """Delayed and periodic jobs, which the brokers keep until they are due."""
 
+from __future__ import annotations
+
 import base64
 import math
 import uuid

@@ -1,5 +1,7 @@
 """Gives each attempt its own scope and span in Sentry, and reports a final failure once. It acts only if the application uses the SDK."""
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext

@@ -3,6 +3,8 @@
 A forked child would inherit the handler and ignore SIGTERM, so a job with a `multiprocessing.Pool` would never end.
 """
 
+from __future__ import annotations
+
 import os
 import signal
 import threading

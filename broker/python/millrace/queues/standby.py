@@ -4,6 +4,8 @@ It is a fork, because an `SSLContext` and a function for tokens cannot be passed
 starts its threads, and never waits for an answer, so a fork that inherits a held mutex from another thread cannot stop it.
 """
 
+from __future__ import annotations
+
 import gc
 import mmap
 import os

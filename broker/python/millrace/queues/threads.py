@@ -4,6 +4,8 @@ Those jobs return together, and would share each further crash. So a job that is
 worker takes no jobs meanwhile. Only one thread asks each queue at a time, because a job that waits here shares a crash too.
 """
 
+from __future__ import annotations
+
 import threading
 from collections import deque
 from collections.abc import Callable

@@ -1,6 +1,8 @@
 """Runs the jobs of queues. Each thread holds one job at most, and acknowledges it in its request for the next one. The thread
 that calls `Worker.run` renews the locks."""
 
+from __future__ import annotations
+
 import base64
 import inspect
 import os

@@ -1,5 +1,7 @@
 """The page for stored tasks in Django's admin site, which can also retry and cancel them."""
 
+from __future__ import annotations
+
 import json
 from collections import Counter
 from collections.abc import Callable

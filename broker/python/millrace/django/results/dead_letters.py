@@ -3,6 +3,8 @@
 The status page and `millrace dead-letters` know no rows. They would count such a task as failed, and send its job back.
 """
 
+from __future__ import annotations
+
 import base64
 import json
 import re

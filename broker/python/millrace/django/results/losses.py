@@ -4,6 +4,8 @@ The proof reads in the order in which a job moves: the sent rows, the schedule, 
 these ends, a row that has not changed has no job. It needs no position in the row, and no age counts as a proof.
 """
 
+from __future__ import annotations
+
 import json
 from datetime import timedelta
 from http import HTTPStatus

@@ -1,6 +1,5 @@
 """The table of tasks and their results."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 from datetime import datetime

@@ -1,6 +1,5 @@
 """Reads and changes the state of stored tasks. Nothing overwrites a success."""
 
-# Django's classes take type parameters only in their stubs.
 from __future__ import annotations
 
 import json

@@ -1,5 +1,7 @@
 """Keeps the table true: sends the tasks that are left unsent, fails and resolves dead letters, fails lost jobs, and deletes old results."""
 
+from __future__ import annotations
+
 import json
 import threading
 import time

@@ -1,5 +1,7 @@
 """`manage.py millrace_worker`."""
 
+from __future__ import annotations
+
 import logging
 import os
 import sys
