@@ -54,7 +54,7 @@ const CACHED_POSITIONS: usize = 8;
 /// The latest positions. A consumer of recent records continues where its last read ended, and needs no index lookup.
 #[derive(Debug, Default)]
 pub(super) struct PositionCache {
-    /// Allocated by the first use, because followers never read and many partitions are idle.
+    /// Grows with its use, because followers never read and many partitions are rarely written.
     slots: Vec<CachedPosition>,
     /// The oldest slot, once all are used.
     next: usize,
@@ -81,7 +81,7 @@ impl PositionCache {
             return;
         }
         if self.slots.len() < CACHED_POSITIONS {
-            self.slots.reserve_exact(CACHED_POSITIONS - self.slots.len());
+            self.slots.reserve_exact(1);
             self.slots.push(cached);
         } else {
             self.slots[self.next] = cached;
