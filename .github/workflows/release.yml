@@ -53,9 +53,9 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
+      # The builds of actions/setup-python need a later glibc than Debian 12 has.
+      - uses: astral-sh/setup-uv@v7
+      - run: uv venv --seed /opt/python && echo /opt/python/bin >>"$GITHUB_PATH"
       - run: make test
 
   linux:
@@ -77,9 +77,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: .ci/prepare-release "$TAG" "$GITHUB_REPOSITORY"
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
+      - uses: astral-sh/setup-uv@v7
+      - run: uv venv --seed /opt/python && echo /opt/python/bin >>"$GITHUB_PATH"
       - run: rustup component add llvm-tools
       - run: make image PROFILE=dist PGO=1
       - run: |

@@ -13,9 +13,10 @@ runs:
     - name: Allow Git to read the checkout
       shell: bash
       run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - uses: actions/setup-python@v6
-      with:
-        python-version-file: .python-version
+    # The builds of actions/setup-python need a later glibc than Debian 12 has.
+    - uses: astral-sh/setup-uv@v7
+    - run: uv venv --seed /opt/python && echo /opt/python/bin >>"$GITHUB_PATH"
+      shell: bash
     - name: Install packages, and load the kernel module that Services of Kubernetes need
       shell: bash
       run: |
