@@ -262,8 +262,8 @@ def test_what_was_written_while_no_page_was_open_is_no_current_rate(page, tmp_pa
         address = f"http://localhost:{brokers.http_port}/"
         until("the page measures", lambda: page.request.get(f"{address}api/status").json()["is_measured"], 30, 0.5)
         subprocess.run(cluster.argv("produce idle"), input=b"record\n" * 30_000, check=True, timeout=60)
-        # The pause is the subject of the test, and any request would end it.
-        time.sleep(22)
+        # The pause is the subject of the test, and any request would end it. A broker's own rates cover up to 25 s.
+        time.sleep(26)
 
         page.goto(f"{address}#topic=idle&tab=partitions")
         assert until("the rate is known", lambda: (text := tile(page, "Written")) != "not known" and text) == "0/s"
