@@ -60,7 +60,6 @@ def test_the_move_and_the_way_back_work_as_written(new_broker: Callable[..., Bro
     assert old.out("consume orders --group billing --count 1") == "new\n"
 
     run_printed("config unset")
-    new.run("config unset topic orders mirror.state")
 
 
 def test_no_interface_repeats_the_jobs_of_a_promoted_mirror(source: Commands, new_broker: Callable[..., Broker], start_mirror: StartMirror) -> None:
