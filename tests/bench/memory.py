@@ -3,6 +3,7 @@
 
 import argparse
 import contextlib
+import os
 import socket
 import struct
 import tempfile
@@ -202,11 +203,19 @@ def replica_count(text: str) -> int:
     return int(text)
 
 
+def evict(program: Path) -> None:
+    """Linux maps cached pages in large pieces, so the resident code would depend on how the linker or `cp` wrote the file."""
+    with program.open("rb") as file:
+        os.fsync(file)
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     counts = [TARGET_REPLICAS, 30_000, 100_000]
     parser.add_argument("--replicas", type=replica_count, nargs="+", default=counts, help="replicas of each broker")
     arguments = parser.parse_args()
+    evict(compare.MILLRACE)
     # A disk needs a quarter of an hour to create and delete a million files. Their pages do not count as resident memory.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory, cluster(directory) as brokers:
 
