@@ -37,13 +37,15 @@ impl Requester {
     }
 }
 
-/// As in Kafka, the decimal numbers of `010.1.2.0/24` may begin with zeros. `ipnet` refuses these, and a stored ACL that
-/// denies such a subnet must apply.
+/// Stored ACLs can deny subnets that `ipnet` refuses: with leading zeros as in `010.1.2.0/24`, which Kafka reads as decimal,
+/// or with `::` beside eight groups.
 pub(crate) fn parse_subnet(host: &str) -> Option<IpNet> {
     let (address, bits) = host.split_once('/')?;
     let (groups, numbers) = address.split_at(address.rfind(':').map_or(0, |colon| colon + 1));
     let numbers: Vec<_> = numbers.split('.').map(without_leading_zeros).collect();
-    format!("{groups}{}/{bits}", numbers.join(".")).parse().ok()
+    let address = format!("{groups}{}", numbers.join("."));
+    let parse = |address: &str| format!("{address}/{bits}").parse().ok();
+    parse(&address).or_else(|| parse(address.replacen("::", ":", 1).trim_matches(':')))
 }
 
 fn without_leading_zeros(number: &str) -> &str {

@@ -217,7 +217,12 @@ fn acls_apply_to_subnets() {
     for invalid in ["", "10.0.0.0/33", "10.0.0.0/", "10..0.0/8", "0é.0.0.0/8", "example.com/8"] {
         assert_eq!(add(&mut image, DENY, invalid), ErrorCode::INVALID_REQUEST, "{invalid}");
     }
-    for (permission, host) in [(ALLOW, "10.0.0.0/8"), (DENY, "010.1.2.3/24"), (ALLOW, "2001:db8::/32")] {
+    for (permission, host) in [
+        (ALLOW, "10.0.0.0/8"),
+        (DENY, "010.1.2.3/24"),
+        (ALLOW, "2001:db8::/32"),
+        (DENY, "2001:db8:1:0::0:0:0:1/64"),
+    ] {
         assert_eq!(add(&mut image, permission, host), ErrorCode::NONE, "{host}");
     }
     let may_read = |address: &&str| {
@@ -226,6 +231,6 @@ fn acls_apply_to_subnets() {
         Authorizer::default().decide(&image.acls, &requester, Operation::READ, topic).allows()
     };
     let allowed = ["10.0.0.0", "10.255.255.255", "::ffff:10.1.3.0", "2001:db8::1"];
-    let denied = ["10.1.2.0", "10.1.2.255", "::ffff:10.1.2.9", "11.0.0.0", "2001:db9::1"];
+    let denied = ["10.1.2.0", "10.1.2.255", "::ffff:10.1.2.9", "11.0.0.0", "2001:db9::1", "2001:db8:1::2"];
     assert!(allowed.iter().all(may_read) && !denied.iter().any(may_read));
 }
