@@ -40,7 +40,10 @@ impl Java {
     }
 
     fn run(&self, args: &[&str]) -> Output {
-        let output = Command::new("java").arg("-cp").arg(&self.class_path).args(args).output().unwrap();
+        // Without these, Java prints warnings about Kafka's libraries among the tool's complaints.
+        let options = ["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"];
+        let output =
+            Command::new("java").args(options).arg("-cp").arg(&self.class_path).args(args).output().unwrap();
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "java {args:?}: {}\n{out}\n{err}", output.status);
         output
