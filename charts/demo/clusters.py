@@ -1,5 +1,7 @@
 """The Kubernetes clusters that the demo can use: kind, the tests' local node, or a context that the user names."""
 
+from __future__ import annotations
+
 import json
 import os
 import re

@@ -3,6 +3,8 @@
 `kubectl port-forward` alone exits when its pod is deleted, and on the local node it listens in another network namespace. So
 this process holds the ports, and starts kubectl whenever a connection needs it."""
 
+from __future__ import annotations
+
 import contextlib
 import fcntl
 import json
