@@ -336,9 +336,9 @@ impl Log {
         };
         if let Some(offset) = offset {
             let segment_base = readable.segment.base_offset();
-            self.position_cache
-                .lock()
-                .put(CachedPosition { offset, segment_base, position: end }, readable.generation);
+            let mut cache = self.position_cache.lock();
+            cache.reserve_all();
+            cache.put(CachedPosition { offset, segment_base, position: end }, readable.generation);
         }
         Ok(())
     }

@@ -69,6 +69,11 @@ impl PositionCache {
         self.slots.iter().find(|cached| cached.offset == offset).copied()
     }
 
+    /// Allocates all slots, so that later calls of `put` allocate nothing.
+    pub(super) fn reserve_all(&mut self) {
+        self.slots.reserve_exact(CACHED_POSITIONS - self.slots.len());
+    }
+
     /// Replaces the oldest position. Ignores a position from an older generation.
     pub(super) fn put(&mut self, cached: CachedPosition, generation: u64) {
         if generation < self.generation {

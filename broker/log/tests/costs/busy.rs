@@ -82,8 +82,7 @@ fn only_old_records_are_looked_for_in_the_page_cache() {
     let third = (first.len / bytes.len() * 900) as i64;
     disk.clear_calls();
     let cost = measure(|| read(&log, third));
-    assert_eq!(disk.take_calls(), ["read"; 2], "old records need the index");
-    assert_eq!(cost.allocations, 2, "a block of the index, and one of the first eight cached positions");
+    assert_eq!((disk.take_calls(), cost.allocations), (vec!["read"; 2], 1), "old records need the index");
 
     for missing in [200_000..400_000, first.len as u64 - 1..u64::MAX] {
         disk.evict(missing);
