@@ -105,6 +105,8 @@ spec:
                 description: 'Whether a new password closes the connections that have logged in with an earlier one (default: true for a generated password, and false with passwordFrom). Set it before you replace a password of passwordFrom that has leaked.'
                 type: boolean
               clusterRef:
+                default:
+                  name: main
                 description: BrokerCluster that the user logs in to. Cannot change.
                 properties:
                   name:
@@ -261,8 +263,6 @@ spec:
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
-            required:
-            - clusterRef
             type: object
             x-kubernetes-validations:
             - message: 'login: ServiceAccount and serviceAccountName need each other'

@@ -9,7 +9,7 @@ data:
     global:
       scrape_interval: 5s
       evaluation_interval: 5s
-    rule_files: [/etc/prometheus-rules/alerts.yaml]
+    rule_files: [/etc/prometheus-rules/*.yaml]
     scrape_configs:
       - job_name: millrace-demo/millrace-brokers
         dns_sd_configs:
@@ -99,6 +99,6 @@ spec:
             - {name: data, mountPath: /prometheus}
       volumes:
         - {name: config, configMap: {name: prometheus}}
-        # The chart's alerts. The script creates this ConfigMap.
-        - {name: rules, configMap: {name: prometheus-rules}}
+        # The chart's alerts. Only the demo's script creates this ConfigMap.
+        - {name: rules, configMap: {name: prometheus-rules, optional: true}}
         - {name: data, emptyDir: {}}

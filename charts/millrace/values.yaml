@@ -1,6 +1,7 @@
 # The image with both programs: the operator and the broker.
 image:
-  repository: ghcr.io/millrace/millrace
+  # In a clone, the default is the image that the clone builds. The chart of a release names the published image.
+  repository: millrace
   # Tag (default: the chart's appVersion, or none if there is a digest).
   tag: ""
   # Digest, such as sha256:0123...; takes precedence over the tag.
@@ -113,8 +114,6 @@ cluster:
 topics: {}
   # orders:
   #   partitions: 4
-  #   config:
-  #     retention.ms: 2592000000
   #   # Brings the topic back from the cluster's backup if it is missing.
   #   restoreFrom: {}
 
@@ -134,13 +133,15 @@ users: {}
   #       group: billing
 
 metrics:
+  # Name of the Helm release of kube-prometheus-stack. It turns on podMonitor, dashboards and rules, with the label that the stack
+  # selects. For another installation of the Prometheus operator, enable and label them one by one.
+  prometheusRelease: ""
   # Namespaces whose pods may read the brokers' metrics, besides the clients of each cluster; "*" means all.
   scrapeNamespaces: [monitoring]
   # PodMonitors for the Prometheus operator, which must be installed first.
   podMonitor:
     enabled: false
     interval: 15s
-    # For kube-prometheus-stack, set the label release to the name of its Helm release, here and in rules.labels.
     labels: {}
   # A dashboard in a ConfigMap for Grafana's sidecar.
   dashboards:

@@ -16,3 +16,10 @@ pub struct ClusterRef {
     #[schemars(length(min = 1, max = 63))]
     pub namespace: Option<String>,
 }
+
+impl ClusterRef {
+    /// The cluster of a resource that names none. The chart gives its cluster this name too.
+    pub(crate) fn main() -> Self {
+        Self { name: "main".to_owned(), namespace: None }
+    }
+}

@@ -72,6 +72,7 @@ pub struct ConsumerGroupSpec {
     /// BrokerCluster that the group belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("clusterRef cannot change; create a new ConsumerGroup instead"))]
+    #[serde(default = "ClusterRef::main")]
     pub cluster_ref: ClusterRef,
     /// Id of the group in Kafka, group.id (default: the name of this resource). Cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -45,6 +45,7 @@ pub struct SchemaSpec {
     /// BrokerCluster whose registry has the schema. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("clusterRef cannot change; create a new Schema instead"))]
+    #[serde(default = "ClusterRef::main")]
     pub cluster_ref: ClusterRef,
     /// Subject in the registry (default: the name of this resource). Serializers use TOPIC-value and TOPIC-key.
     /// Cannot change.

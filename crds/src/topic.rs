@@ -67,6 +67,7 @@ pub struct TopicSpec {
     /// BrokerCluster that the topic belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("clusterRef cannot change; create a new Topic instead"))]
+    #[serde(default = "ClusterRef::main")]
     pub cluster_ref: ClusterRef,
     /// Name of the topic in Kafka: letters, digits, '.', '_' and '-' (default: the name of this resource).
     /// Cannot change.

@@ -61,6 +61,7 @@ pub struct UserSpec {
     /// BrokerCluster that the user logs in to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
         .message("clusterRef cannot change; create a new User instead"))]
+    #[serde(default = "ClusterRef::main")]
     pub cluster_ref: ClusterRef,
     /// How the user logs in (default: Password). Password: SCRAM with a generated password. Certificate: a client
     /// certificate that the operator issues and renews. ServiceAccount: a token of serviceAccountName for the

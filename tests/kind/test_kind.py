@@ -16,7 +16,7 @@ from support.demo import check_demo, listening
 
 ARCHIVE = REPOSITORY / "target" / "image" / "millrace.tar"
 PAGE = (REPOSITORY / "charts" / "millrace" / "README.md").read_text()
-CREATE_CLUSTER, BUILD_WITH_DOCKER, INSTALL, LISTED, UNINSTALL, DELETE_DEFINITIONS = re.findall(r"(?ms)^```\n(.*?)^```$", PAGE)
+CREATE_CLUSTER, BUILD_WITH_DOCKER, INSTALL, LISTED, _, UNINSTALL, DELETE_DEFINITIONS = re.findall(r"(?ms)^```\n(.*?)^```$", PAGE)
 DEMO_PORT, NODE_PORT = 19090, 30092
 DEADLINE_S = 300
 

@@ -122,6 +122,8 @@ spec:
                 - message: exactly one of targetSeconds and lagPerReplica is required
                   rule: has(self.targetSeconds) != has(self.lagPerReplica)
               clusterRef:
+                default:
+                  name: main
                 description: BrokerCluster that the group belongs to. Cannot change.
                 properties:
                   name:
@@ -255,8 +257,6 @@ spec:
                 - Consumer
                 - Share
                 type: string
-            required:
-            - clusterRef
             type: object
             x-kubernetes-validations:
             - message: the type of the group cannot change; create a ConsumerGroup with another id instead

@@ -40,6 +40,8 @@ spec:
             description: The desired schema.
             properties:
               clusterRef:
+                default:
+                  name: main
                 description: BrokerCluster whose registry has the schema. Cannot change.
                 properties:
                   name:
@@ -124,7 +126,6 @@ spec:
                 - Json
                 type: string
             required:
-            - clusterRef
             - schema
             type: object
           status:

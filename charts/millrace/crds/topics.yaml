@@ -84,6 +84,8 @@ spec:
                 - maxPartitions
                 type: object
               clusterRef:
+                default:
+                  name: main
                 description: BrokerCluster that the topic belongs to. Cannot change.
                 properties:
                   name:
@@ -180,8 +182,6 @@ spec:
                 maxItems: 256
                 type: array
                 x-kubernetes-list-type: set
-            required:
-            - clusterRef
             type: object
             x-kubernetes-validations:
             - fieldPath: .autoscaling

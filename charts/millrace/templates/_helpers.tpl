@@ -115,6 +115,20 @@ Whether to create a cluster-wide object: (list ROOT VALUE). If the value is null
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if the release has metrics.VALUE, which is podMonitor, dashboards or rules: (list ROOT VALUE). */}}
+{{- define "millrace.monitors" -}}
+{{- $metrics := (index . 0).Values.metrics | default dict -}}
+{{- if or $metrics.prometheusRelease (index $metrics (index . 1) | default dict).enabled }}true{{ end -}}
+{{- end -}}
+
+{{/* The labels by which Prometheus selects the objects of metrics.VALUE, if there are any: (list ROOT VALUE). */}}
+{{- define "millrace.prometheusLabels" -}}
+{{- $metrics := (index . 0).Values.metrics | default dict -}}
+{{- $labels := deepCopy ((index $metrics (index . 1) | default dict).labels | default dict) -}}
+{{- with $metrics.prometheusRelease }}{{ $_ := set $labels "release" . }}{{ end -}}
+{{- with $labels }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
 {{/*
 Fails if metrics.VALUE is enabled and the cluster lacks this kind of the Prometheus operator: (list ROOT VALUE KIND). Without a
 cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent chart can bring the definitions itself.
@@ -124,9 +138,10 @@ cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent
 {{- $value := index . 1 -}}
 {{- $kind := index . 2 -}}
 {{- $known := $root.Capabilities.APIVersions -}}
-{{- $enabled := (index ($root.Values.metrics | default dict) $value | default dict).enabled -}}
+{{- $enabled := include "millrace.monitors" (list $root $value) -}}
+{{- $cause := ($root.Values.metrics).prometheusRelease | empty | ternary (print $value ".enabled") "prometheusRelease" -}}
 {{- if and $enabled $root.Chart.IsRoot ($known.Has "apps/v1/Deployment") (not ($known.Has (print "monitoring.coreos.com/v1/" $kind))) -}}
-{{- fail (printf "metrics.%s.enabled needs the Prometheus operator, but this cluster has no kind %s; install kube-prometheus-stack first, or leave this value out and scrape the pods as in charts/demo/prometheus.yaml" $value $kind) -}}
+{{- fail (printf "metrics.%s needs the Prometheus operator, but this cluster has no kind %s; install kube-prometheus-stack first, or leave this value out and scrape the pods as in charts/demo/prometheus.yaml" $cause $kind) -}}
 {{- end -}}
 {{- end -}}
 

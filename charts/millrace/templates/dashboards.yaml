@@ -1,4 +1,4 @@
-{{- if ((.Values.metrics).dashboards).enabled }}
+{{- if include "millrace.monitors" (list . "dashboards") }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,6 +1,6 @@
 {{- include "millrace.assertMonitoringKind" (list . "podMonitor" "PodMonitor") }}
 {{- include "millrace.assertMonitoringKind" (list . "rules" "PrometheusRule") }}
-{{- if ((.Values.metrics).podMonitor).enabled }}
+{{- if include "millrace.monitors" (list . "podMonitor") }}
 {{- $settings := .Values.metrics.podMonitor }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -9,8 +9,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "millrace.labels" . | nindent 4 }}
-    {{- with $settings.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- with include "millrace.prometheusLabels" (list . "podMonitor") }}
+    {{- . | nindent 4 }}
     {{- end }}
 spec:
   selector:
@@ -30,8 +30,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "millrace.labels" . | nindent 4 }}
-    {{- with $settings.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- with include "millrace.prometheusLabels" (list . "podMonitor") }}
+    {{- . | nindent 4 }}
     {{- end }}
 spec:
   namespaceSelector:

@@ -18,7 +18,7 @@ max_over_time(millrace_group_verdict{verdict=~"crashing|stalled|falling-behind|c
 {{ include "millrace.unlessResource" "millrace_consumer_group_members" }}
 or millrace_group_last_loss_timestamp_seconds and millrace_group_topic_dropped
 {{- end }}
-{{- if ((.Values.metrics).rules).enabled }}
+{{- if include "millrace.monitors" (list . "rules") }}
 {{- $rules := .Values.metrics.rules }}
 {{- $runbook := printf "%s/blob/main/charts/millrace/RUNBOOK.md" .Chart.Home }}
 apiVersion: monitoring.coreos.com/v1
@@ -28,8 +28,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "millrace.labels" . | nindent 4 }}
-    {{- with $rules.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- with include "millrace.prometheusLabels" (list . "rules") }}
+    {{- . | nindent 4 }}
     {{- end }}
 spec:
   groups:
@@ -37,7 +37,7 @@ spec:
     - name: millrace
       rules:
         - alert: MillraceBrokerDown
-          {{- if (.Values.metrics.podMonitor).enabled }}
+          {{- if include "millrace.monitors" (list . "podMonitor") }}
           expr: up{job="{{ .Release.Namespace }}/{{ include "millrace.name" . }}-brokers"} == 0 or millrace_ready == 0
           {{- else }}
           # The label job is unknown without the chart's PodMonitor.
@@ -537,7 +537,7 @@ spec:
             summary: {{ "'a reconcile of {{ $labels.kind }} has been running for {{ $value | humanizeDuration }}'" }}
             runbook_url: {{ $runbook }}#millraceoperatorstuck
         - alert: MillraceOperatorGone
-          {{- if (.Values.metrics.podMonitor).enabled }}
+          {{- if include "millrace.monitors" (list . "podMonitor") }}
           expr: absent(millrace_reconcile_total{namespace="{{ .Release.Namespace }}", pod=~"{{ include "millrace.name" . }}-operator-.+"})
           {{- else }}
           # The labels are unknown without the chart's PodMonitor.

@@ -74,12 +74,16 @@ fn only_configs_are_nullable() {
 }
 
 #[test]
-fn only_the_status_and_replicas_have_defaults_and_no_field_is_empty() {
+fn only_the_status_the_cluster_and_replicas_have_defaults_and_no_field_is_empty() {
     for crd in all().unwrap() {
         let yaml = to_yaml(&crd).unwrap();
         let defaults: Vec<&str> =
-            yaml.split(" default:\n").skip(1).filter_map(|rest| rest.lines().next()).collect();
-        assert_eq!(defaults, ["              observedGeneration: -1"], "{}", crd.spec.names.kind);
+            yaml.split(" default:\n").skip(1).filter_map(|rest| rest.trim_start().lines().next()).collect();
+        let expected: &[&str] = match crd.spec.names.kind.as_str() {
+            "BrokerCluster" => &["observedGeneration: -1"],
+            _ => &["name: main", "observedGeneration: -1"],
+        };
+        assert_eq!(defaults, expected, "{}", crd.spec.names.kind);
         let scalars = yaml.lines().filter(|line| line.trim_start().starts_with("default: ")).count();
         assert_eq!(scalars, usize::from(crd.spec.names.kind == "BrokerCluster"), "{}", crd.spec.names.kind);
         for useless in [": []", ": null", ": ''", "title:"] {

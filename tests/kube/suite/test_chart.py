@@ -65,9 +65,14 @@ def release(shell, namespace):
 
 
 def helm_upgrade(page, release):
-    """The first `helm upgrade` of a page of the manual, for the namespace of this release."""
-    command = re.search(r"^helm upgrade (.*\\\n)*.*", (REPOSITORY / page).read_text(), re.MULTILINE)[0]
+    """The first `helm upgrade` of a page of the manual that keeps earlier values, for the namespace of this release."""
+    command = re.search(r"^helm upgrade .*--reset-then-reuse-values(.*\\\n)*.*", (REPOSITORY / page).read_text(), re.MULTILINE)[0]
     return command.replace("--namespace millrace", f"--namespace {release.name}")
+
+
+def without_cluster(release: Namespace) -> str:
+    """The command of the chart's README for a cluster in the values, without these values."""
+    return re.sub(r"\s*\\\n *--set cluster\..*", "", helm_upgrade("charts/millrace/README.md", release))
 
 
 def follow_notes(shell, release):
@@ -160,7 +165,7 @@ def test_monitoring_is_switched_on_as_in_the_readme_and_off_again(shell, request
         installed = "get podmonitors,prometheusrules -o name"
         assert len(release.kubectl(f"{installed} --selector release=monitoring").split()) == len(release.kubectl(installed).split()) == 3
         assert release.get("configmap millrace-dashboards")["metadata"]["labels"]["grafana_dashboard"] == "1"
-        switches = "--reuse-values --set metrics.podMonitor.enabled=false,metrics.rules.enabled=false"
+        switches = "--reuse-values --set metrics.prometheusRelease="
         shell.run(f"helm upgrade millrace charts/millrace --namespace millrace {switches} --wait --timeout 60s")
         assert release.kubectl(installed) == ""
         shell.run("helm uninstall millrace --namespace millrace --wait --timeout 60s")
@@ -195,7 +200,7 @@ def test_a_rollback_deletes_only_the_topics_that_ask_for_it(shell, release):
 
 
 def test_a_second_installation_keeps_the_cluster(shell, release):
-    install = helm_upgrade("charts/millrace/README.md", release)
+    install = without_cluster(release)
     shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop,cluster.spec.temporary=true", deadline_s=180)
     uid = release.get("brokercluster shop")["metadata"]["uid"]
     shell.run(install)
@@ -215,14 +220,14 @@ def test_the_manual_installs_over_other_definitions_and_upgrades_after_kubectl(s
     shell.run(f"kubectl patch crd topics.millrace.dev --type json --patch '{column}'")
     values = f"{IMAGE_VALUES},cluster.spec.replicas=1,cluster.spec.storage.maxSize=2Gi"
     try:
-        shell.run(f"{helm_upgrade('README.md', release)} {values}", deadline_s=360)
+        shell.run(f"{helm_upgrade('charts/millrace/README.md', release)} {values}", deadline_s=360)
     finally:
         shell.run(definitions)
 
     release.kubectl("scale brokercluster main --replicas 3")
     release.kubectl("""patch brokercluster main --type merge -p '{"spec":{"storage":{"maxSize":"3Gi"}}}'""")
-    for page in ["broker/docs/kubernetes/upgrading.md", "charts/millrace/README.md"]:
-        shell.run(helm_upgrade(page, release), deadline_s=600)
+    for command in [helm_upgrade("broker/docs/kubernetes/upgrading.md", release), without_cluster(release)]:
+        shell.run(command, deadline_s=600)
     spec = release.get("brokercluster main")["spec"]
     assert (spec["replicas"], spec["storage"]["maxSize"]) == (3, "3Gi")
 

@@ -14,8 +14,9 @@ from test_readme import readme_commands
 
 DEADLINE_S = 180
 README = (REPOSITORY / "README.md").read_text()
-MANIFESTS = re.search(r"```yaml\n(.*?)```", README, re.DOTALL)[1]
-INSTALL = re.search(r"^helm upgrade --install .*\n.*", README, re.MULTILINE)[0]
+# The README's Topic and ConsumerGroup. The cluster is in the chart's values.
+MANIFESTS = re.search(r"(?ms)^---\n(.*?)^EOF", README)[1]
+INSTALL = readme_commands("values").strip()
 CLUSTER = "brokercluster main"
 
 
@@ -26,11 +27,11 @@ class Release(KafkaNamespace):
     login = ""
 
     def helm(self, line):
-        line = line.replace("--namespace millrace", "").replace("helm", str(CACHE / "helm-4" / "bin" / "helm"), 1)
+        line = line.replace("--namespace millrace", "").replace("helm ", f"{CACHE}/helm-4/bin/helm ")
         return self.shell.try_run(f"{line} --namespace {self.name}", deadline_s=2 * DEADLINE_S)
 
     def upgrade(self, values=""):
-        """Runs the README's command."""
+        """Runs the command of the chart's README."""
         done = self.helm(f"{INSTALL} {IMAGE_VALUES} {values}")
         assert done.code == 0, str(done)
         return done.out

@@ -42,11 +42,14 @@ def test_the_readme_begins_with_the_published_image_chart_and_wheel(checkout):
     assert "Nothing is published" not in readme
     assert [path for path, content in contents(checkout).items() if b"earlier/" in content] == []
 
-    values = re.search(r"--set \S+", commands)[0].split()
-    helm = [CACHE / "bin/helm", "template", checkout / "charts/millrace", "--kube-version=1.33.0", *values]
+    assert len(re.findall("--set image.repository=millrace", readme)) == 1
+    sources = "".join(path.read_text() for path in (checkout / "operator/src").rglob("*.rs"))
+    assert 'default_value = concat!("ghcr.io/acme/log:"' in sources
+    assert f"image: ghcr.io/acme/log:{VERSION}\n" in (checkout / "operator/tests/chart/snapshots/default.yaml").read_text()
+
+    helm = [CACHE / "bin/helm", "template", checkout / "charts/millrace", "--kube-version=1.33.0"]
     rendered = subprocess.run(helm, capture_output=True, text=True, check=True).stdout
-    assert "kind: BrokerCluster" in rendered
-    assert set(re.findall(r"(ghcr\.io/\S+):", rendered)) == {"ghcr.io/acme/log"}
+    assert set(re.findall(r"image(?:: |=)(\S+):", rendered)) == {"ghcr.io/acme/log"}
 
 
 @pytest.mark.parametrize(

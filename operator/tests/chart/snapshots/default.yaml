@@ -300,11 +300,11 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: ghcr.io/millrace/millrace:0.1.0
+          image: millrace:0.1.0
           imagePullPolicy: IfNotPresent
           command: [millrace-operator, run]
           args:
-            - --image=ghcr.io/millrace/millrace:0.1.0
+            - --image=millrace:0.1.0
             - --install-crds=true
             - --lease-name=demo-operator
             - --log-level=info
@@ -504,7 +504,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: ghcr.io/millrace/millrace:0.1.0
+          image: millrace:0.1.0
           imagePullPolicy: IfNotPresent
           command: [millrace-operator]
           args:
