@@ -200,20 +200,32 @@ pub(crate) struct Producers {
     ongoing: BTreeMap<(i64, i64), Option<i64>>,
     /// Markers before this offset may be missing from `by_id`, because their producers were removed or restored from a snapshot.
     markers_known_from: i64,
-    /// Producers outside `by_id` that have tried to start a transaction, oldest first.
+    /// Boxed, because most partitions have none.
+    outside: Option<Box<Outside>>,
+}
+
+/// The producers that are not in `by_id`, oldest first.
+#[derive(Debug, Default)]
+struct Outside {
+    /// Those that have tried to start a transaction.
     first_batches: VecDeque<FirstBatch>,
-    /// The last [`EXPIRED_KEPT`] producers that left `by_id`, oldest first. Only [`Producers::lacks_earlier`] uses them.
+    /// The last [`EXPIRED_KEPT`] that left it. Only [`Producers::lacks_earlier`] uses them.
     expired: VecDeque<ExpiredProducer>,
 }
 
 impl Producers {
+    fn outside(&self) -> &Outside {
+        static NONE: Outside = Outside { first_batches: VecDeque::new(), expired: VecDeque::new() };
+        self.outside.as_deref().unwrap_or(&NONE)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }
 
     /// Whether a snapshot would be empty.
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty() && self.expired.is_empty()
+        self.by_id.is_empty() && self.outside().expired.is_empty()
     }
 
     /// First offset of the oldest ongoing transaction.
@@ -288,7 +300,7 @@ impl Producers {
         let live =
             self.by_id.get(&header.producer_id).map(|producer| (producer.epoch, producer.last_sequence()));
         let known = live.or_else(|| {
-            let expired = self.expired.iter().find(|expired| expired.id == header.producer_id)?;
+            let expired = self.outside().expired.iter().find(|expired| expired.id == header.producer_id)?;
             Some((expired.epoch, expired.last_sequence))
         });
         let last = match known {
@@ -305,8 +317,10 @@ impl Producers {
             return;
         }
         if !self.by_id.contains_key(&header.producer_id) {
-            self.expired.retain(|expired| expired.id != header.producer_id);
-            self.first_batches.retain(|first| first.id != header.producer_id);
+            if let Some(outside) = &mut self.outside {
+                outside.expired.retain(|expired| expired.id != header.producer_id);
+                outside.first_batches.retain(|first| first.id != header.producer_id);
+            }
             if self.len() >= count_max.max(1) as usize {
                 self.evict_idle();
             }
@@ -393,10 +407,11 @@ impl Producers {
     }
 
     fn remember(&mut self, expired: ExpiredProducer) {
-        if self.expired.len() == EXPIRED_KEPT {
-            self.expired.pop_front();
+        let kept = &mut self.outside.get_or_insert_default().expired;
+        if kept.len() == EXPIRED_KEPT {
+            kept.pop_front();
         }
-        self.expired.push_back(expired);
+        kept.push_back(expired);
     }
 
     /// Removes the eighth of the producers that has been idle longest. Removing only one would require a search of the
@@ -454,7 +469,7 @@ const SNAPSHOT_PRODUCER_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
 impl Producers {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let count = self.len() + self.expired.len();
+        let count = self.len() + self.outside().expired.len();
         let mut out = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + count * SNAPSHOT_PRODUCER_BYTES);
         out.put_i16(SNAPSHOT_VERSION);
         out.put_u32(0);
@@ -475,7 +490,7 @@ impl Producers {
         for (&id, producer) in producers {
             put(id, producer, producer.batches().last().unwrap_or(&none));
         }
-        for &ExpiredProducer { id, epoch, last_sequence } in &self.expired {
+        for &ExpiredProducer { id, epoch, last_sequence } in &self.outside().expired {
             put(id, &Producer::new(epoch), &BatchMetadata { last_sequence, ..none });
         }
         let crc = crc32c(&out[SNAPSHOT_CRC_FROM..]);

@@ -58,17 +58,18 @@ impl Producers {
     }
 
     fn remember_first_batch(&mut self, batch: FirstBatch) {
-        match self.first_batches.iter_mut().find(|first| first.id == batch.id) {
+        let first_batches = &mut self.outside.get_or_insert_default().first_batches;
+        match first_batches.iter_mut().find(|first| first.id == batch.id) {
             Some(first) if first.epoch < batch.epoch => *first = batch,
             Some(first) if first.epoch == batch.epoch => {
                 first.base_sequence = first.base_sequence.min(batch.base_sequence);
             }
             Some(_) => {}
             None => {
-                if self.first_batches.len() == FIRST_BATCHES_KEPT {
-                    self.first_batches.pop_front();
+                if first_batches.len() == FIRST_BATCHES_KEPT {
+                    first_batches.pop_front();
                 }
-                self.first_batches.push_back(batch);
+                first_batches.push_back(batch);
             }
         }
     }
@@ -125,7 +126,8 @@ impl Producers {
             return Ok(());
         }
         let is_same = |first: &&FirstBatch| (first.id, first.epoch) == (producer_id, header.producer_epoch);
-        let lowest = self.first_batches.iter().find(is_same).map_or(found, |first| first.base_sequence);
+        let lowest =
+            self.outside().first_batches.iter().find(is_same).map_or(found, |first| first.base_sequence);
         // With epoch bumps, every transaction starts at 0.
         let (is_first, last) =
             if bumps_epoch { (found == 0, NO_SEQUENCE) } else { (found <= lowest, lowest - 1) };

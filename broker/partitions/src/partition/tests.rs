@@ -757,10 +757,10 @@ fn waiting_for_the_leadership_does_not_delay_other_tasks() {
     assert_eq!(runtime.block_on(waiting).unwrap(), 0);
 }
 
-/// A broker has both for each replica, in an `Arc`. The allocator's next sizes are 384 and 1,280 bytes.
+/// A broker has both for each replica, in an `Arc`. The allocator's next sizes are 384 and 1,024 bytes.
 #[test]
 fn a_partition_and_its_log_fit_their_size_classes() {
     let [partition, log] =
         [size_of::<Partition>(), size_of::<Log>()].map(|size| size + 2 * size_of::<usize>());
-    assert!(partition <= 320 && log <= 1024, "{partition} and {log} bytes");
+    assert!(partition <= 320 && log <= 896, "{partition} and {log} bytes");
 }
