@@ -164,12 +164,20 @@ pub enum LogError {
     Locked(PathBuf),
 }
 
-/// The end of the message of [`LogError::OutOfOrderSequence`] if the number is too low.
-pub const REUSED_SEQUENCE: &str = "; the producer has used this sequence number before";
+impl LogError {
+    /// Whether a batch is out of order because its sequence number is too low.
+    #[must_use]
+    pub fn is_reused_sequence(&self) -> bool {
+        matches!(*self, Self::OutOfOrderSequence { last, found, .. } if is_reused(last, found))
+    }
+}
+
+fn is_reused(last: i32, found: i32) -> bool {
+    last >= 0 && last.wrapping_sub(found) & i32::MAX < DISTANCE_MAX
+}
 
 fn sequence_note(last: i32, found: i32) -> &'static str {
-    let is_reused = last >= 0 && last.wrapping_sub(found) & i32::MAX < DISTANCE_MAX;
-    if is_reused { REUSED_SEQUENCE } else { "" }
+    if is_reused(last, found) { "; the producer has used this sequence number before" } else { "" }
 }
 
 /// Kafka's message (`LogValidator.processRecordErrors`).

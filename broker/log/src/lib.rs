@@ -29,7 +29,7 @@ mod verify;
 pub use compaction::OffsetMap;
 pub use config::LogConfig;
 pub use epochs::EpochEnd;
-pub use error::{LogError, REUSED_SEQUENCE};
+pub use error::LogError;
 pub use files::FilePool;
 pub use identity::MetaProperties;
 pub use journal::{Journal, Route};

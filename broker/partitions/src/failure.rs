@@ -14,12 +14,23 @@ pub struct Failure {
     pub message: Option<String>,
     /// Invalid records: position in the batch, and reason (KIP-467).
     pub records: Vec<(i32, String)>,
+    /// For the broker's log.
+    pub detail: Option<FailureDetail>,
+}
+
+/// A cause that has no error code of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailureDetail {
+    /// A record does not match the topic's schema. The message can quote the record.
+    Schema,
+    /// The producer has used the sequence number before.
+    ReusedSequence,
 }
 
 impl Failure {
     /// A failure with a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: Some(message.into()), records: Vec::new() }
+        Self { message: Some(message.into()), ..code.into() }
     }
 
     /// The refusal of a producer by a mirror.
@@ -49,13 +60,14 @@ impl From<UnreadableBatch> for Failure {
 
 impl From<ErrorCode> for Failure {
     fn from(code: ErrorCode) -> Self {
-        Self { code, message: None, records: Vec::new() }
+        Self { code, message: None, records: Vec::new(), detail: None }
     }
 }
 
 impl From<LogError> for Failure {
     fn from(error: LogError) -> Self {
-        let failure = Self::new(error_code(&error), error.to_string());
+        let detail = error.is_reused_sequence().then_some(FailureDetail::ReusedSequence);
+        let failure = Self { detail, ..Self::new(error_code(&error), error.to_string()) };
         match error {
             LogError::RejectedRecords { records, .. } => Self { records, ..failure },
             _ => failure,

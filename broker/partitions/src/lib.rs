@@ -21,7 +21,7 @@ pub(crate) use changed_partitions::ChangedPartitions;
 pub use clock::ClusterClock;
 pub use config::ReplicationConfig;
 pub use data_dir::{DataDir, DiskError, Space};
-pub use failure::Failure;
+pub use failure::{Failure, FailureDetail};
 pub use fetch_session::FetchSessions;
 pub(crate) use fetch_session::{FetchContext, Session, SessionPartition, TopicKey};
 pub use fetcher::Fetchers;

@@ -64,7 +64,7 @@ pub struct Leadership {
     pub leader_epoch: i32,
     /// Whether this broker is the leader.
     pub is_leader: bool,
-    /// Whether the partition has several replicas. Otherwise records are committed when the leader has appended them.
+    /// Whether the partition has several replicas. Otherwise a commit waits for no follower.
     pub is_replicated: bool,
 }
 
@@ -321,13 +321,9 @@ impl Partition {
         self.log.needs_decoding(header, 0)
     }
 
-    /// Appends a client's batch. `decompression_budget` is the memory left for records that must be decompressed.
-    pub fn append(&self, batch: Batch, decompression_budget: &mut usize) -> Result<AppendResult, Failure> {
-        self.append_verified(batch, None, decompression_budget)
-    }
-
-    /// As [`Partition::append`]. A batch that starts a transaction needs a guard from [`Partition::start_verification`].
-    pub fn append_verified(
+    /// Appends a client's batch. One that starts a transaction needs a guard from [`Partition::start_verification`].
+    /// `decompression_budget` is the memory left for records that must be decompressed.
+    pub fn append(
         &self,
         batch: Batch,
         guard: Option<VerificationGuard>,
@@ -354,7 +350,7 @@ impl Partition {
         self.log.validate_within(batch, &validation_options(AppendOrigin::Client), budget, copy)
     }
 
-    /// As [`Partition::append_verified`], with the header that the client has sent and the result of [`Partition::validate`]. As
+    /// As [`Partition::append`], with the header that the client has sent and the result of [`Partition::validate`]. As
     /// in Kafka, an error of the partition comes before one of the batch.
     pub fn append_validated(
         &self,
@@ -367,7 +363,7 @@ impl Partition {
         appended
     }
 
-    /// Appends records of a coordinator of this broker, with a guard as for [`Partition::append_verified`].
+    /// Appends records of a coordinator of this broker, with a guard as for [`Partition::append`].
     pub fn append_internal(
         &self,
         batch: Batch,
@@ -412,7 +408,7 @@ impl Partition {
         }
         let options = AppendOptions { origin, leader_epoch: leadership.leader_epoch, now_ms: now_ms() };
         let validated = validated.map(|batch| batch.appended_at(options.now_ms));
-        let appended = validated.and_then(|batch| self.log.append_verified(batch, &options, guard));
+        let appended = validated.and_then(|batch| self.log.append_with_guard(batch, &options, guard));
         let info = appended.map_err(|error| self.log_failure(error))?;
         Ok(self.appended(&leadership, &info, bytes))
     }

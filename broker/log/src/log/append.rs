@@ -102,7 +102,7 @@ impl Log {
         batch: ValidatedBatch,
         options: &AppendOptions,
     ) -> Result<AppendInfo, LogError> {
-        self.append_verified(batch, options, None)
+        self.append_with_guard(batch, options, None)
     }
 
     /// Call this before asking the coordinator about the transaction of a batch. `bumps_epoch` is whether the
@@ -128,7 +128,7 @@ impl Log {
     /// # Errors
     /// [`LogError::NotInTransaction`], [`LogError::VerificationOutdated`], [`LogError::ExpectedTransactional`], and as
     /// [`Log::append_as_leader`].
-    pub fn append_verified(
+    pub fn append_with_guard(
         &self,
         batch: ValidatedBatch,
         options: &AppendOptions,

@@ -217,7 +217,7 @@ fn create_replicated(fixture: &Fixture, count: i32) {
 
 fn append(fixture: &Fixture, index: i32) {
     let records = Batch::parse(&batch(&[b"x"])).unwrap();
-    fixture.partitions.leader("t", index).unwrap().append(records, &mut { usize::MAX }).unwrap();
+    fixture.partitions.leader("t", index).unwrap().append(records, None, &mut { usize::MAX }).unwrap();
 }
 
 /// A follower can apply the creation of a topic before the leader does. Meanwhile its other partitions are idle.
@@ -367,7 +367,7 @@ fn busy_partitions_do_not_keep_back_a_large_batch() {
     for (index, value_bytes) in [(0, 10), (1, 1_000), (2, 10)] {
         let records = Batch::parse(&batch(&[&vec![0; value_bytes][..]])).unwrap();
         let partition = fixture.partitions.leader("t", index).unwrap();
-        partition.append(records, &mut { usize::MAX }).unwrap();
+        partition.append(records, None, &mut { usize::MAX }).unwrap();
     }
     let with_records = |request: &FetchRequest| {
         let fetch = fixture.fetch(BY_NAME, request);

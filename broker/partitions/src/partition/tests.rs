@@ -75,7 +75,7 @@ fn elect(partition: &Partition, leader_id: i32, leader_epoch: i32, isr: &[i32]) 
 }
 
 fn append(partition: &Partition) -> OffsetAndEpoch {
-    partition.append(record(), &mut { usize::MAX }).unwrap().end
+    partition.append(record(), None, &mut { usize::MAX }).unwrap().end
 }
 
 /// Broker 2 has the records before `fetch_offset`.
@@ -106,7 +106,7 @@ fn acknowledged_records_are_visible() {
             .map(|_| {
                 scope.spawn(|| {
                     let hidden = (0..APPENDS).filter(|_| {
-                        let appended = partition.append(records.clone(), &mut { usize::MAX }).unwrap();
+                        let appended = partition.append(records.clone(), None, &mut { usize::MAX }).unwrap();
                         partition.high_watermark() < appended.end.offset
                     });
                     hidden.count()
@@ -134,7 +134,7 @@ fn errors_of_a_deleted_log_are_not_disk_errors() {
     {
         let disk = SimDisk::new();
         let partition = partition_on(disk.clone());
-        partition.append(record(), &mut { usize::MAX }).unwrap();
+        partition.append(record(), None, &mut { usize::MAX }).unwrap();
         if is_closed {
             partition.log().close().unwrap();
         }
@@ -247,7 +247,7 @@ fn a_new_leader_does_not_report_that_a_record_is_missing() {
 fn followers_reject_appends_and_record_no_epoch() {
     let partition = partition();
     elect(&partition, 2, 5, &[1, 2]);
-    let failure = partition.append(record(), &mut { usize::MAX }).unwrap_err();
+    let failure = partition.append(record(), None, &mut { usize::MAX }).unwrap_err();
     assert_eq!(failure.code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     assert_eq!(partition.log().latest_epoch(), 0);
 }
@@ -314,7 +314,7 @@ fn a_retried_append_waits_like_the_first_one() {
     elect(&partition, 1, 1, &[1, 2]);
     let append = || {
         let batch = Batch::parse(&idempotent_batch(7, 0, 0, 1)).unwrap();
-        partition.append(batch, &mut { usize::MAX }).unwrap()
+        partition.append(batch, None, &mut { usize::MAX }).unwrap()
     };
     let (first, retried) = (append(), append());
     assert_eq!((first.base_offset, first.end), (retried.base_offset, retried.end));
@@ -330,7 +330,7 @@ async fn a_retry_after_a_restart_waits_for_the_flush() {
     for _start in 0..2 {
         let partition = flushed_after(1, disk.clone());
         let batch = Batch::parse(&idempotent_batch(7, 0, 0, 1)).unwrap();
-        let appended = partition.append(batch, &mut { usize::MAX }).unwrap();
+        let appended = partition.append(batch, None, &mut { usize::MAX }).unwrap();
         assert_eq!((appended.base_offset, partition.log().recovery_point()), (0, 0));
         assert!(partition.awaits_flush(appended.end.offset));
     }
@@ -349,7 +349,7 @@ async fn a_duplicate_waits_for_the_flush_that_flush_messages_requires() {
     let partition = flushed_after(2, SimDisk::new());
     let waits = |sequence| {
         let batch = Batch::parse(&idempotent_batch(7, 0, sequence, 1)).unwrap();
-        partition.awaits_flush(partition.append(batch, &mut { usize::MAX }).unwrap().end.offset)
+        partition.awaits_flush(partition.append(batch, None, &mut { usize::MAX }).unwrap().end.offset)
     };
     assert_eq!([0, 1, 1].map(waits), [false, true, true]);
     assert_eq!(partition.high_watermark(), 2, "as in Kafka, the high watermark does not wait");
@@ -429,7 +429,7 @@ fn an_idempotent_producer_repeats_an_append_after_a_disk_error() {
     let partition = partition_on(disk.clone());
     let append = |sequence| {
         let batch = Batch::parse(&idempotent_batch(7, 0, sequence, 1)).unwrap();
-        partition.append(batch, &mut { usize::MAX }).map(|appended| appended.base_offset)
+        partition.append(batch, None, &mut { usize::MAX }).map(|appended| appended.base_offset)
     };
     assert_eq!(append(0), Ok(0));
     for (errno, next) in [(5, 1), (28, 2)] {
@@ -448,7 +448,7 @@ fn a_new_leader_with_damage_lets_idempotent_producers_wait() {
     partition.log().set_replicated(true);
     let append = |sequence| {
         let batch = Batch::parse(&idempotent_batch(7, 0, sequence, 1)).unwrap();
-        partition.append(batch, &mut { usize::MAX }).map(drop).map_err(|failure| failure.code)
+        partition.append(batch, None, &mut { usize::MAX }).map(drop).map_err(|failure| failure.code)
     };
     assert_eq!([0, 1].map(append), [Ok(()); 2]);
     let segment = disk.open(Path::new("/data/t-0/00000000000000000000.log"), OpenMode::ReadWrite).unwrap();
@@ -457,13 +457,16 @@ fn a_new_leader_with_damage_lets_idempotent_producers_wait() {
     elect(&partition, 2, 1, &[1, 2]);
     elect(&partition, 1, 2, &[1, 2]);
     assert_eq!(append(2), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert!(partition.append(record(), &mut { usize::MAX }).is_ok());
+    assert!(partition.append(record(), None, &mut { usize::MAX }).is_ok());
 }
 
 /// Appends one record of an idempotent producer, and returns its offset.
 fn append_sequence(partition: &Partition, producer_id: i64, sequence: i32) -> Result<i64, ErrorCode> {
     let batch = Batch::parse(&idempotent_batch(producer_id, 0, sequence, 1)).unwrap();
-    partition.append(batch, &mut { usize::MAX }).map(|it| it.base_offset).map_err(|failure| failure.code)
+    partition
+        .append(batch, None, &mut { usize::MAX })
+        .map(|it| it.base_offset)
+        .map_err(|failure| failure.code)
 }
 
 /// The replica was added after DeleteRecords, or has replaced a lost one.
@@ -579,7 +582,7 @@ async fn appends_need_min_insync_replicas() {
 fn readers_from_an_unknown_epoch_are_out_of_range() {
     let partition = partition();
     become_leader(&partition, 3);
-    partition.append(record(), &mut { usize::MAX }).unwrap();
+    partition.append(record(), None, &mut { usize::MAX }).unwrap();
     assert_eq!(partition.diverging_epoch(3, 1), Ok(None));
     assert_eq!(partition.diverging_epoch(3, 2).unwrap().map(|end| (end.epoch, end.end_offset)), Some((3, 1)));
     assert_eq!(partition.diverging_epoch(4, 1), Err(ErrorCode::OFFSET_OUT_OF_RANGE));
@@ -641,7 +644,7 @@ fn verify(partition: &Partition, id: i64) -> impl Fn() -> Result<AppendResult, E
     move || {
         let options = BatchOptions { producer: Some(producer), transactional: true, ..Default::default() };
         let batch = Batch::parse(&millrace_tests::records::build(options, &[b"x", b"y"])).unwrap();
-        partition.append_verified(batch, Some(guard), &mut { usize::MAX }).map_err(|failure| failure.code)
+        partition.append(batch, Some(guard), &mut { usize::MAX }).map_err(|failure| failure.code)
     }
 }
 

@@ -173,7 +173,7 @@ fn a_reused_sequence_does_not_overtake_a_refused_batch() {
 
     for (sequence, is_reused) in [(1, true), (5, false)] {
         let error = log.append(producer_batch(7, sequence, &["z"]), &CLIENT).unwrap_err();
-        assert_eq!(error.to_string().ends_with(crate::REUSED_SEQUENCE), is_reused, "{error}");
+        assert_eq!(error.is_reused_sequence(), is_reused, "{error}");
     }
 }
 
@@ -187,7 +187,7 @@ fn a_reused_sequence_is_refused_in_a_transaction() {
         let mut builder = BatchBuilder::new(options);
         builder.append(timestamp_ms, None, Some(value.as_bytes()), &[]);
         let guard = log.start_verification(producer, false, 0).unwrap();
-        log.append_verified(builder.build_batch().unwrap().into(), &CLIENT, Some(guard))
+        log.append_with_guard(builder.build_batch().unwrap().into(), &CLIENT, Some(guard))
     };
     send(NOW_MS, "a").unwrap();
     assert!(matches!(send(NOW_MS + 1, "b"), Err(LogError::OutOfOrderSequence { .. })));

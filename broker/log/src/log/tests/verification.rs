@@ -34,7 +34,7 @@ fn append_with(
         ..Default::default()
     });
     batch.append(1000, Some(b"key"), Some(b"value"), &[]);
-    log.append_verified(batch.build_batch()?.into(), options, guard)
+    log.append_with_guard(batch.build_batch()?.into(), options, guard)
 }
 
 fn append(log: &Log, Asked(producer, guard): Asked) -> Result<AppendInfo, LogError> {

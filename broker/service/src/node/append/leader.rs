@@ -45,7 +45,7 @@ impl Appender {
             }],
         };
         let Location::Remote(leader) = leaders.locate(topic, index)? else {
-            let append = Append { request, version: FIRST_WITH_IDS, bytes, is_admin: false };
+            let append = Append { request, version: FIRST_WITH_IDS, bytes, is_admin: false, address: None };
             return match self.append(principal.clone(), append).wait().await {
                 HandlerResult::Response(response) | HandlerResult::WithFiles { response, .. } => {
                     result(response)

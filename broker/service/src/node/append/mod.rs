@@ -4,11 +4,13 @@ mod backlog;
 mod decompression;
 mod leader;
 mod mirrors;
+mod refusals;
 mod schemas;
 mod validation;
 mod verification;
 
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
 pub(crate) use self::backlog::FullPartitions;
+use self::refusals::Refusals;
 pub(crate) use self::schemas::CONFLICT;
 pub use self::schemas::{REGISTRY_MODE, writes_registry};
 pub use self::verification::{Protocol, Verification};
@@ -77,6 +80,8 @@ pub struct Append {
     pub bytes: usize,
     /// Whether the client asks to write to internal topics, too. That needs ALTER on the cluster.
     pub is_admin: bool,
+    /// Where a client of Kafka's protocol is, for the warning of a refused batch.
+    pub address: Option<IpAddr>,
 }
 
 /// Appends records for principals. Dead letters use it too, so it is a part of its own.
@@ -189,7 +194,7 @@ struct Uncommitted {
 /// check, and for the coordinator if it starts a transaction in a partition.
 fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handled<ProduceResponse> {
     let Appender { schemas, partitions, transactions, metadata, config, cpu_pool, pools, .. } = appender;
-    let Append { request, version, is_admin, .. } = append;
+    let Append { request, version, is_admin, address, .. } = append;
     let decompressed_bytes_max = config.load().limits.decompressed_bytes_max;
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -237,7 +242,7 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
 
             let is_long =
                 topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > QUICK_APPENDS_MAX;
-            let append = || append_all(topics, acks, &sender, decompressed_bytes_max);
+            let append = || append_all(topics, acks, &sender, address, &metadata, decompressed_bytes_max);
             let (response, uncommitted) = if is_long { blocking::in_place(append) } else { append() };
             (response, uncommitted, Instant::now() + timeout)
         };
@@ -249,7 +254,8 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
         return Handled::Pending { result, pipelined };
     }
 
-    let (response, uncommitted) = append_all(topics, acks, principal, decompressed_bytes_max);
+    let (response, uncommitted) =
+        append_all(topics, acks, principal, address, metadata, decompressed_bytes_max);
     if uncommitted.is_empty() || acks == 0 && first_error(&response).is_some() {
         return Handled::Done(finish(response, acks));
     }
@@ -398,8 +404,11 @@ fn append_all(
     topics: Vec<TopicAppends>,
     acks: i16,
     Principal { client, connection, .. }: &Principal,
+    address: Option<IpAddr>,
+    metadata: &MetadataView,
     mut decompression_budget: usize,
 ) -> (ProduceResponse, Vec<Uncommitted>) {
+    let refusals = address.map(|address| Refusals { metadata, client, address });
     let mut uncommitted = Vec::new();
     let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
@@ -447,7 +456,10 @@ fn append_all(
             }
             match appended {
                 Ok(response) => PartitionProduceResponse { index, ..response },
-                Err(failure) => partition_error(index, failure),
+                Err(failure) => {
+                    refusals.iter().for_each(|refusals| refusals.warn(&topic.name, topic.id, index, &failure));
+                    partition_error(index, failure)
+                }
             }
         });
         TopicProduceResponse {
@@ -472,7 +484,7 @@ fn append(
         (Records::Batch(batch), Some(validated)) => {
             partition.append_validated(&batch.header, validated, guard)
         }
-        (Records::Batch(batch), None) => partition.append_verified(batch, guard, decompression_budget),
+        (Records::Batch(batch), None) => partition.append(batch, guard, decompression_budget),
         (Records::Conditional(batch), _) => schemas::append_if_next(partition, &batch, decompression_budget),
         (Records::Mirror(write), _) => partition.write_mirror(write),
         (Records::Legacy(messages), _) => {

@@ -77,7 +77,7 @@ pub(super) fn append_if_next(
     if partition.upper_bound(FetchIsolation::LogEnd) != expected {
         return Err(CONFLICT.into());
     }
-    let appended = partition.append(batch, decompression_budget)?;
+    let appended = partition.append(batch, None, decompression_budget)?;
     if appended.base_offset == expected {
         Ok(appended)
     } else {

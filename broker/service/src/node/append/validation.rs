@@ -181,7 +181,12 @@ fn check(
     // A batch that was damaged on its way may be sent again.
     batch.check_crc().map_err(damaged)?;
     let message = Some(format!("{reason} (record {index} of the batch)"));
-    Err(Failure { code: ErrorCode::INVALID_RECORD, message, records: invalid })
+    Err(Failure {
+        code: ErrorCode::INVALID_RECORD,
+        message,
+        records: invalid,
+        detail: Some(millrace_partitions::FailureDetail::Schema),
+    })
 }
 
 /// The keys or the values of a batch.
