@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use millrace_log::{
     AppendInfo, AppendOptions, AppendOrigin, DecompressionBudget, EpochEnd, FileRange, Latest, Log, LogError,
@@ -98,6 +99,9 @@ pub enum FetchIsolation {
 /// later ones at once, and repeats these when its request timeout ends. The later ones get an error that all producers retry: out of
 /// order would end some of them, such as kafka-python, and lets others send records twice.
 const IN_FLIGHT_MAX_MS: i64 = 60_000;
+
+/// How often a former leader checks what has become of the records for which a producer waits.
+const HANDOVER_CHECK: Duration = Duration::from_millis(5);
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy)]
@@ -496,6 +500,33 @@ impl Partition {
         }
         self.flushed(end.offset).await?;
         if self.is_committed(end) { Ok(()) } else { Err(ErrorCode::REQUEST_TIMED_OUT.into()) }
+    }
+
+    /// Waits until the records before `end` are flushed, and until `deadline` for their commit. With too few followers, or slow
+    /// ones, it is enough that this broker still leads. After a handover, it follows the new leader and so learns whether that
+    /// has the records.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` unless a new leader is known to have the records. As [`Partition::flushed`].
+    pub async fn kept_by_leader(&self, end: OffsetAndEpoch, deadline: Instant) -> Result<(), Failure> {
+        if let Ok(Ok(())) = timeout_at(deadline, self.committed(end)).await {
+            return Ok(());
+        }
+        self.flushed(end.offset).await?;
+
+        while !self.has_led_since(&self.leadership(), end.epoch) {
+            // Read first, because a follower truncates its log before it takes the new leader's high watermark.
+            let is_committed = end.offset <= self.high_watermark();
+            let is_in_log = end.offset <= self.log.end_offset() && self.epoch_at(end.offset - 1) == end.epoch;
+            if is_in_log && is_committed {
+                break;
+            }
+            if !is_in_log || Instant::now() >= deadline {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
+            }
+            tokio::time::sleep(HANDOVER_CHECK).await;
+        }
+        Ok(())
     }
 
     /// Converts an error of the log, and records disk errors for the operator.

@@ -1,8 +1,6 @@
 //! When a partition is flushed, and the requests that wait for that. A flush starts at the append, and covers all records
 //! that have arrived when it begins. Waiting for it takes no thread.
 
-use std::time::Duration;
-
 use millrace_log::config::FlushConfig;
 use tokio::sync::Notify;
 

@@ -2,8 +2,6 @@
 //! until their append is committed. On a follower: appends and truncation as the leader's responses require. The rules are
 //! in the crate `millrace-replication`; this file applies them to the log.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use millrace_log::AppendInfo;
 use millrace_protocol::messages::fetch::{EpochEndOffset, PartitionData};

@@ -5,12 +5,13 @@ use std::time::Duration;
 use millrace_client::config::ClientConfig;
 use millrace_client::net::RequestOptions;
 use millrace_client::{NewTopic, TopicPartition};
-use millrace_protocol::ErrorCode;
+use millrace_protocol::{ErrorCode, Uuid};
 use millrace_tests::records::{batch, produce_request};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::checks::end_offset;
-use super::cluster::Crash;
+use super::cluster::{CONTROLLER_PORT, Crash};
 use super::network::Ports;
 use super::topic::{Nodes, PARTITION, STEP_MAX, Topic, create_with, scenario, seconds};
 use super::workload::{PAUSE_MAX, connect, produce};
@@ -43,7 +44,8 @@ fn the_syncs_of_the_leader_and_its_followers_overlap() {
     });
 }
 
-// Unlike in Kafka: With `acks=1`, a synced topic waits up to a second for its in-sync replicas. Assumption: That wait adds no error.
+// Unlike in Kafka: With `acks=1`, a synced topic waits up to a second for its in-sync replicas. Assumption: That wait adds an error only
+// for a record that a new leader lacks.
 #[test]
 fn a_killed_leader_loses_no_record_with_acks_1_although_its_followers_have_paused() {
     scenario(Nodes::Four, &[], async |mut cluster| {
@@ -67,6 +69,46 @@ fn a_killed_leader_loses_no_record_with_acks_1_although_its_followers_have_pause
             topic.wait_for(STEP_MAX, "another leader", |state| state.leader.is_some_and(|id| id != 2)).await;
         assert_eq!(end_offset(&cluster.batches(state.leader.unwrap(), PARTITION).unwrap()), 3);
     });
+}
+
+/// Sends records with `acks=1` to broker 2, one after the other, until it refuses one. Returns how many it has acknowledged.
+async fn send_until_refused(client: ClientConfig, topic_id: Uuid) -> i64 {
+    let connection = connect(&client, 2).await.unwrap();
+    let mut acknowledged = 0;
+    loop {
+        let mut request = produce_request("t", 0, 1, Some(batch(&[b"x"])));
+        request.topic_data[0].topic_id = topic_id;
+        match connection.send(request).await.unwrap().responses[0].partition_responses[0].error_code {
+            ErrorCode::NONE => acknowledged += 1,
+            ErrorCode::NOT_LEADER_OR_FOLLOWER => return acknowledged,
+            code => panic!("{code}"),
+        }
+    }
+}
+
+/// Broker 2 learns of each handover late. A refusal of a stored record would be an error without need, or a duplicate.
+#[test]
+fn a_planned_handover_acknowledges_exactly_the_records_with_acks_1_that_it_keeps() {
+    for (is_shutdown, lag_ms) in [(false, 0), (false, 50), (true, 0), (true, 50)] {
+        scenario(Nodes::Four, &[], async move |mut cluster| {
+            let topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+            cluster.network.delay_reads(2, Ports::Only(CONTROLLER_PORT), Duration::from_millis(lag_ms));
+            let producers: JoinSet<_> =
+                (0..8).map(|_| send_until_refused(cluster.client(), topic.id)).collect();
+            sleep(Duration::from_millis(200)).await;
+            if is_shutdown {
+                cluster.stop_broker(2).await
+            } else {
+                topic.move_leader(3).await
+            }
+
+            let acknowledged: i64 = producers.join_all().await.into_iter().sum();
+            let stored =
+                end_offset(&cluster.batches(topic.state().await.leader.unwrap(), PARTITION).unwrap());
+            assert!(acknowledged > 8, "the producers have not begun");
+            assert_eq!(stored, acknowledged, "shutdown: {is_shutdown}, lag: {lag_ms} ms");
+        });
+    }
 }
 
 #[test]

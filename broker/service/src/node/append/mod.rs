@@ -30,7 +30,7 @@ use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, Produce
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::OffsetAndEpoch;
 use millrace_runtime::blocking::{self, CpuPool};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
@@ -512,11 +512,9 @@ async fn wait_until_committed(
     for Uncommitted { partition, end, topic_position, partition_position } in uncommitted {
         let result = if acks == ACKS_ALL {
             partition.committed_before(end, deadline).await
+        } else if awaits_replicas(acks, &partition) {
+            partition.kept_by_leader(end, deadline).await
         } else {
-            if awaits_replicas(acks, &partition) {
-                // With too few replicas, slow ones, or a new leader, the producer still gets what it has asked for.
-                let _ = timeout_at(deadline, partition.committed(end)).await;
-            }
             partition.flushed(end.offset).await
         };
         if let Err(failure) = result {
