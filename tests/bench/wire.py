@@ -84,3 +84,10 @@ def partitions(connection, topic):
 def led_partitions(connection, topic):
     """The number of partitions of `topic` that have a leader."""
     return sum(leader >= 0 for leader, _, _ in partitions(connection, topic))
+
+
+def commits(connection):
+    """Whether this broker accepts a commit of a group without members, for the topic of `produces`."""
+    partition = struct.pack(">iq", 0, 1) + text(b"")
+    body = text(b"probe") + struct.pack(">i", -1) + text(b"") + struct.pack(">qi", -1, 1) + text(TOPIC) + struct.pack(">i", 1) + partition
+    return ask(connection, 8, 2, body)[-2:] == b"\0\0"
