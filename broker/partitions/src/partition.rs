@@ -134,6 +134,8 @@ pub struct Partition {
     overtaking: Mutex<Option<Box<OvertakingBatches>>>,
     /// The progress of the followers, while this broker leads a replicated partition. Lock `leadership` first.
     replicas: Mutex<Option<Box<Replicas>>>,
+    /// Whether this broker no longer has the replica. Its leadership does not change any more.
+    is_removed: AtomicBool,
     /// Whether this replica was removed with its topic, and has not just moved.
     is_deleted: AtomicBool,
     isr_manager: Arc<IsrManager>,
@@ -181,6 +183,7 @@ impl Partition {
             elected_at_ms: AtomicI64::new(i64::MIN),
             overtaking: Mutex::default(),
             replicas: Mutex::new(None),
+            is_removed: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
             isr_manager,
             min_insync_replicas: AtomicUsize::new(1),
@@ -514,19 +517,22 @@ impl Partition {
         }
         self.flushed(end.offset).await?;
 
-        while !self.has_led_since(&self.leadership(), end.epoch) {
+        loop {
+            let is_removed = self.is_removed.load(Ordering::Acquire);
+            if !is_removed && self.has_led_since(&self.leadership(), end.epoch) {
+                return Ok(());
+            }
             // Read first, because a follower truncates its log before it takes the new leader's high watermark.
             let is_committed = end.offset <= self.high_watermark();
             let is_in_log = end.offset <= self.log.end_offset() && self.epoch_at(end.offset - 1) == end.epoch;
             if is_in_log && is_committed {
-                break;
+                return Ok(());
             }
-            if !is_in_log || Instant::now() >= deadline {
+            if !is_in_log || is_removed || Instant::now() >= deadline {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
             }
             tokio::time::sleep(HANDOVER_CHECK).await;
         }
-        Ok(())
     }
 
     /// Converts an error of the log, and records disk errors for the operator.

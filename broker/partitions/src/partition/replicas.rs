@@ -148,6 +148,7 @@ impl Partition {
 
     /// Completes all waiting requests with an error, because the topic is deleted or the replica has moved to another broker.
     pub(crate) fn end_requests(&self, code: ErrorCode) {
+        self.is_removed.store(true, Ordering::Release);
         self.is_deleted.store(code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Ordering::Release);
         let replicas = self.replicas.lock().take();
         if let Some(replicas) = replicas {

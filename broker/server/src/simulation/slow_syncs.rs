@@ -111,6 +111,23 @@ fn a_planned_handover_acknowledges_exactly_the_records_with_acks_1_that_it_keeps
     }
 }
 
+/// Broker 2 deletes its log, so it cannot learn which of its last records the new leader has.
+#[test]
+fn a_reassignment_away_from_the_leader_loses_no_record_with_acks_1() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        cluster.network.delay_reads(2, Ports::Only(CONTROLLER_PORT), Duration::from_millis(50));
+        let producers: JoinSet<_> = (0..8).map(|_| send_until_refused(cluster.client(), topic.id)).collect();
+        sleep(Duration::from_millis(200)).await;
+        let change = vec![(topic.partition.clone(), Some(vec![3, 4]))];
+        topic.admin.alter_partition_reassignments(change, true).await.unwrap().remove(0).1.unwrap();
+
+        let acknowledged: i64 = producers.join_all().await.into_iter().sum();
+        let stored = end_offset(&cluster.batches(topic.state().await.leader.unwrap(), PARTITION).unwrap());
+        assert!((9..=stored).contains(&acknowledged), "{acknowledged} are acknowledged, and {stored} stored");
+    });
+}
+
 #[test]
 fn acks_1_waits_for_a_silent_follower_only_in_a_synced_topic_and_only_a_second() {
     for (settings, expected_s) in [(&[][..], 1), (&["flush.messages=1000"][..], 0)] {
