@@ -94,6 +94,8 @@ struct Member {
     token: i64,
     /// Where its last entry ends.
     end_offset: i64,
+    /// Whether a flush of the checkpoint has failed.
+    has_failed: bool,
 }
 
 impl Member {
@@ -179,8 +181,10 @@ impl Journal {
         let is_durable = round.is_empty() || self.write(&mut active, round, now_ms);
         for (log, new) in copied.iter().flatten().filter(|_| is_durable) {
             if let (Some(file), Some(token)) = (&mut *active, new.token.filter(|_| new.len() > 0)) {
-                file.members
-                    .insert(token, Member { log: Arc::clone(log), token, end_offset: new.end_offset });
+                file.members.insert(
+                    token,
+                    Member { log: Arc::clone(log), token, end_offset: new.end_offset, has_failed: false },
+                );
             }
             log.set_journaled(new);
         }
@@ -273,7 +277,8 @@ impl Journal {
 
         let mut sealed = self.sealed.lock();
         let file = sealed.front_mut()?;
-        let Some(member) = std::iter::from_fn(|| file.members.pop_front()).find(Member::needs_journal) else {
+        let Some(mut member) = std::iter::from_fn(|| file.members.pop_front()).find(Member::needs_journal)
+        else {
             let SealedFile { id, is_needed, .. } = sealed.pop_front()?;
             drop(sealed);
             if !is_needed {
@@ -285,10 +290,15 @@ impl Journal {
         let pause = checkpoint_pause(now_ms - file.sealed_ms, active_used, file.members.len());
         drop(sealed);
 
-        // The owner of the log gets an error too, with its next append or flush.
-        let _ = member.log.flush(member.end_offset);
+        let flushed = member.log.checkpoint(member.end_offset);
         if !member.needs_journal() {
             return Some(pause);
+        }
+        if let Err(error) = flushed
+            && !std::mem::replace(&mut member.has_failed, true)
+        {
+            let partition = member.log.partition();
+            tracing::warn!(%partition, %error, "the journal keeps a file until this partition can be flushed");
         }
         let mut sealed = self.sealed.lock();
         let file = sealed.front_mut()?;

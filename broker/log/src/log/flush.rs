@@ -257,7 +257,7 @@ impl Log {
     /// # Errors
     /// As [`Log::flush`].
     pub fn flush_if_due(&self, now_ms: i64) -> Result<bool, LogError> {
-        let is_dirty = self.recovery_point() < self.end_offset();
+        let is_dirty = self.durable_offset() < self.end_offset();
         if is_dirty {
             let flush_ms = self.config().flush.ms;
             let waited_ms = now_ms.saturating_sub(self.flushed.last_flush_ms.load(Ordering::Relaxed));

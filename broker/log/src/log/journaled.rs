@@ -106,6 +106,18 @@ impl Log {
         left
     }
 
+    /// Makes the entries of records before `end_offset` needless. A full disk may have no room for the leader epochs, which a
+    /// flush saves, so the log then leaves the journal.
+    pub(crate) fn checkpoint(&self, end_offset: i64) -> Result<(), LogError> {
+        match self.flush(end_offset) {
+            Err(error) if error.is_disk_full() => {
+                let mut writer = self.writer.lock();
+                writer.check_running().and_then(|()| self.leave_journal(&mut writer))
+            }
+            flushed => flushed.map(drop),
+        }
+    }
+
     /// Removes the marker of a log that is flushed and closed. Nothing depends on that, because its segment does not
     /// change before the next start has removed both the journal and the marker.
     pub(super) fn discard_marker(&self) {

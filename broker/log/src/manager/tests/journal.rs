@@ -199,6 +199,32 @@ fn a_full_journal_makes_flushes_direct_until_its_checkpoint() {
 }
 
 #[test]
+fn a_disk_without_room_for_the_epochs_gets_the_space_of_the_journal_back() {
+    let (fixture, mut broker, logs) = journaled();
+    logs.iter().for_each(|log| append(log, "d", 1).unwrap());
+    broker.flush(&logs).unwrap();
+    fixture.disk.fail(Call::Write, "leader-epoch-checkpoint", NO_SPACE, 0, usize::MAX);
+    broker.checkpoint(10);
+    assert_eq!(journal_files(&fixture), [""; 0].map(PathBuf::from));
+
+    fixture.disk.clear_faults();
+    lose_segments(&fixture);
+    assert_eq!(values_after_start(&fixture), [["a", "b", "c", "d"]; 2]);
+}
+
+#[test]
+fn flush_ms_does_not_sync_records_that_the_journal_has() {
+    let (_fixture, broker, logs) = journaled();
+    let mut config = LogConfig::clone(&settings(1));
+    config.flush.ms = 1000;
+    logs[0].update_config(Arc::new(config));
+    broker.send(&logs, "d");
+    assert!(!logs[0].flush_if_due(NOW_MS + LATER_MS).unwrap());
+    append(&logs[0], "e", 0).unwrap();
+    assert!(logs[0].flush_if_due(NOW_MS + 2 * LATER_MS).unwrap());
+}
+
+#[test]
 fn an_offline_log_keeps_the_journal_and_its_records() {
     let (fixture, mut broker, logs) = journaled();
     fixture.disk.fail(Call::Sync, "t-0/00000000000000000000.log", IO_ERROR, 0, 1);
