@@ -28,6 +28,8 @@ pub(crate) struct Flusher {
     /// In a simulation, tasks do the work of the threads.
     is_simulated: bool,
     direct_threads: LazyLock<ThreadPool>,
+    /// Commits and transactions do not wait for a thread while thousands of partitions join the journal.
+    internal_threads: LazyLock<ThreadPool>,
     /// Rounds do not wait for a thread behind direct flushes.
     round_thread: LazyLock<ThreadPool>,
     /// Where the tasks that append run.
@@ -78,6 +80,7 @@ impl Flusher {
             journal,
             is_simulated: blocking::is_single_threaded(),
             direct_threads: LazyLock::new(|| ThreadPool::new(THREADS_MAX)),
+            internal_threads: LazyLock::new(|| ThreadPool::new(THREADS_MAX)),
             round_thread: LazyLock::new(|| ThreadPool::new(1)),
             runtime,
             progress: Mutex::new(Progress { unfinished: 0, awaited: 0, at: Instant::now() }),
@@ -145,11 +148,15 @@ impl Flusher {
         for flush in flushes {
             match self.journal.route(flush.partition.log(), now_ms) {
                 Route::Round => round.push(flush),
-                Route::Join => self.spawn(&self.direct_threads, |flusher| flusher.join(flush)),
-                Route::Direct => self.spawn(&self.direct_threads, |flusher| flusher.run_direct(flush)),
+                Route::Join => self.spawn(self.threads_for(&flush), |flusher| flusher.join(flush)),
+                Route::Direct => self.spawn(self.threads_for(&flush), |flusher| flusher.run_direct(flush)),
             }
         }
         self.add_to_round(round);
+    }
+
+    fn threads_for(&self, flush: &Flush) -> &LazyLock<ThreadPool> {
+        if flush.partition.is_internal() { &self.internal_threads } else { &self.direct_threads }
     }
 
     fn spawn(
@@ -225,7 +232,7 @@ impl Flusher {
                 if is_durable {
                     again.extend(self.end(flush, end_offset, Ok(())));
                 } else {
-                    self.spawn(&self.direct_threads, |flusher| flusher.run_direct(flush));
+                    self.spawn(self.threads_for(&flush), |flusher| flusher.run_direct(flush));
                 }
             }
             self.dispatch(again.into_iter().rev());
