@@ -621,7 +621,7 @@ fn only_requests_and_startup_name_services() {
 }
 
 /// The modules of the operator's `broker_cluster`. Each may use only those before it.
-const BROKER_CLUSTER_MODULES: &str = "names http migration validate pools security build children claims listeners \
+const BROKER_CLUSTER_MODULES: &str = "http migration validate pools security build children claims listeners \
     plan::roll plan::quorum plan::replicas plan::configs plan::objects plan::evictions plan::pause plan::spread plan::volumes plan::secrets \
     plan::pools plan::survey plan::rebalance_state plan::security_status plan::backup plan::status plan::action plan::observed plan::pass plan::features \
     plan::migration plan::scale plan::phase plan::certificates plan::replace_ca plan::routes plan::restart plan::rebalance plan::support plan::identity plan::resize plan::report \
@@ -629,7 +629,10 @@ const BROKER_CLUSTER_MODULES: &str = "names http migration validate pools securi
 
 /// The path of a file's module inside `broker_cluster`, unless the file only has tests or lists modules.
 fn broker_cluster_module(path: &Path) -> Option<Vec<&str>> {
-    let file = path.strip_prefix(paths::repository().join("operator/src/broker_cluster")).ok()?.to_str()?;
+    let file = path
+        .strip_prefix(paths::repository().join("operator/src/controllers/broker_cluster"))
+        .ok()?
+        .to_str()?;
     let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
     (!["mod", "plan"].contains(&module) && !module.ends_with("/tests")).then(|| module.split('/').collect())
 }
@@ -648,7 +651,7 @@ fn no_import_in_broker_cluster_runs_upwards() {
         let outside_tests = text.split("#[cfg(test)]").next()?.replace("\npub(crate) use ", "\nuse ");
         let imports = outside_tests.split("\nuse ").skip(1).filter_map(|rest| {
             let import: String = rest.split(';').next()?.split_whitespace().collect();
-            if let Some(absolute) = import.strip_prefix("crate::broker_cluster::") {
+            if let Some(absolute) = import.strip_prefix("crate::controllers::broker_cluster::") {
                 return Some(absolute.to_owned());
             }
             let parent = module.get(..module.len().checked_sub(import.matches("super::").count())?)?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use millrace_security::tls::Authority;
 use parking_lot::Mutex;
 
-use crate::resource::ObjectKey;
+use crate::model::resource::ObjectKey;
 
 /// In seconds.
 pub(crate) const DAY: u64 = 24 * 3600;

@@ -1,5 +1,7 @@
 //! `millrace-operator apply` and `local`: apply manifests to a Kafka cluster without Kubernetes.
 
+pub(crate) mod applier;
+
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -14,15 +16,15 @@ use millrace_client::check_one_cluster;
 use millrace_client::config::with_default_ports;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::applier::{Applier, ClusterName, PAUSED, ResourceSet, Row, WOULD_CHANGE, load};
 use super::check::print_findings;
 use super::{print, print_error};
-use crate::apply::{Applier, ClusterName, PAUSED, ResourceSet, Row, WOULD_CHANGE, load};
-use crate::check::Checker;
-use crate::conditions::RESTORING;
+use crate::commands::check::checker::Checker;
+use crate::controllers::topic::status::REASSIGNING;
 use crate::kafka::connect::{connect, error_text};
 use crate::kafka::monitor::ClusterMonitor;
-use crate::printable::printable;
-use crate::topic::status::REASSIGNING;
+use crate::model::conditions::RESTORING;
+use crate::model::printable::printable;
 
 const SERVERS_VARIABLE: &str = "MILLRACE_BOOTSTRAP_SERVER";
 const DEFAULT_SERVER: &str = "127.0.0.1";

@@ -1,5 +1,7 @@
 //! `millrace-operator check`: validates manifests without Kubernetes.
 
+pub(crate) mod checker;
+
 use std::fmt::Write;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -8,10 +10,10 @@ use std::process::ExitCode;
 use clap::Args;
 use owo_colors::OwoColorize;
 
+use self::checker::{Checker, Finding, invalid_configs, is_ours, notes, too_many_partitions};
 use super::print;
-use crate::check::{Checker, Finding, invalid_configs, is_ours, notes, too_many_partitions};
 use crate::manifests;
-use crate::printable::printable;
+use crate::model::printable::printable;
 
 /// Of each part of a finding. Messages quote values, which can be as large as the file.
 const LETTERS_MAX: usize = 1000;

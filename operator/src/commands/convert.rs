@@ -1,15 +1,17 @@
 //! `millrace-operator convert`: turns Strimzi's resources into Millrace's.
 
+mod strimzi;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 
+use self::strimzi::{Difference, Options, Severity, cluster_name, convert, to_yaml};
 use super::check::print_findings;
 use super::{print, print_error};
-use crate::check::{Checker, Finding, invalid_configs};
-use crate::convert::{Difference, Options, Severity, cluster_name, convert, to_yaml};
+use crate::commands::check::checker::{Checker, Finding, invalid_configs};
 use crate::manifests;
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! The command line of the operator.
 
-mod apply;
-mod check;
+pub(crate) mod apply;
+pub(crate) mod check;
 mod convert;
 mod run;
 mod uninstall;
@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
-use crate::printable::{PrintableFields, printable};
+use crate::model::printable::{PrintableFields, printable};
 
 /// Runs Millrace clusters, topics and consumer groups on Kubernetes.
 #[derive(Debug, Parser)]

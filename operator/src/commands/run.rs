@@ -14,21 +14,21 @@ use millrace_http::LimitedListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::crds;
-use crate::api::events::EventPublisher;
-use crate::broker_cluster::reconcile::{BrokerClusterController, RESTART_PAUSE};
-use crate::consumer_group::workloads::Workloads;
-use crate::context::Context;
-use crate::controller::{Controller, Running, start};
-use crate::entity::EntityController;
-use crate::http;
-use crate::index::ResourceIndex;
-use crate::leader_election::{LeaderElector, SHUTDOWN_TIMEOUT};
-use crate::metrics::Metrics;
-use crate::monitors::ClusterMonitors;
-use crate::namespace_owner::{NamespaceOwners, release_name};
-use crate::resource::ManagedResource;
-use crate::user::reconcile::UserController;
+use crate::controllers::broker_cluster::reconcile::{BrokerClusterController, RESTART_PAUSE};
+use crate::controllers::user::reconcile::UserController;
+use crate::kubernetes::crds;
+use crate::kubernetes::events::EventPublisher;
+use crate::model::resource::ManagedResource;
+use crate::runtime::context::Context;
+use crate::runtime::controller::{Controller, Running, start};
+use crate::runtime::entity::EntityController;
+use crate::runtime::http;
+use crate::runtime::index::ResourceIndex;
+use crate::runtime::leader_election::{LeaderElector, SHUTDOWN_TIMEOUT};
+use crate::runtime::metrics::Metrics;
+use crate::runtime::monitors::ClusterMonitors;
+use crate::runtime::namespace_owner::{NamespaceOwners, release_name};
+use crate::runtime::workloads::Workloads;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {

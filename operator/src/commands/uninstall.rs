@@ -12,10 +12,10 @@ use kube::{Client, ResourceExt};
 use millrace_crds::{BrokerCluster, ConsumerGroup, Schema, Topic, User};
 use tokio::time::{Instant, sleep};
 
-use crate::api::error::{has_code, ignore_not_found};
-use crate::api::{finalizer, namespaced};
-use crate::namespace_owner::{LEASE_NAME, release_name};
-use crate::resource::{ManagedResource, ObjectKey};
+use crate::kubernetes::error::{has_code, ignore_not_found};
+use crate::kubernetes::{finalizer, namespaced};
+use crate::model::resource::{ManagedResource, ObjectKey};
+use crate::runtime::namespace_owner::{LEASE_NAME, release_name};
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod batch;
 pub(crate) mod cluster;
 pub(crate) mod configs;
+pub(crate) mod confirm_deletion;
 pub(crate) mod connect;
 pub(crate) mod groups;
 pub(crate) mod hanging;

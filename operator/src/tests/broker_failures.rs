@@ -11,13 +11,13 @@ use millrace_tests::{Millrace, free_port};
 
 use super::fixture::Fixture;
 use super::proxy::{Fault, Proxy};
-use crate::apply::{Applier, ResourceSet};
+use crate::commands::apply::applier::{Applier, ResourceSet};
+use crate::controllers::topic::ValidatedTopic;
+use crate::controllers::topic::apply::{ApplyOutcome, Creation, apply};
+use crate::controllers::topic::plan::TopicChange;
+use crate::controllers::topic::status::{StatusInput, before_creation, status};
+use crate::controllers::topic::validate::validate;
 use crate::kafka::monitor::ClusterMonitor;
-use crate::topic::ValidatedTopic;
-use crate::topic::apply::{ApplyOutcome, Creation, apply};
-use crate::topic::plan::TopicChange;
-use crate::topic::status::{StatusInput, before_creation, status};
-use crate::topic::validate::validate;
 
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
 

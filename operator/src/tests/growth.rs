@@ -5,8 +5,8 @@ use millrace_tests::Millrace;
 
 use super::apply::row;
 use super::fixture::{Fixture, topic};
-use crate::topic::ValidatedTopic;
-use crate::topic::validate::validate;
+use crate::controllers::topic::ValidatedTopic;
+use crate::controllers::topic::validate::validate;
 
 /// Applies a Topic, and returns its row.
 fn apply(cluster: &Fixture, name: &str, spec: &str) -> String {

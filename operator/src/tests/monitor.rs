@@ -13,17 +13,17 @@ use millrace_tests::{Millrace, free_port, requests_during, until};
 
 use super::apply::row;
 use super::fixture::{self, Fixture};
-use crate::broker_cluster::observe::brokers::min_insync_replicas;
-use crate::consumer_group::reset::{self, ResetState, status_before, target_offsets};
-use crate::consumer_group::validate::{ResetTarget, ValidatedReset};
+use crate::controllers::broker_cluster::observe::brokers::min_insync_replicas;
+use crate::controllers::consumer_group::reset::{self, ResetState, status_before, target_offsets};
+use crate::controllers::consumer_group::validate::{ResetTarget, ValidatedReset};
+use crate::controllers::topic::apply::{Creation, apply};
+use crate::controllers::topic::validate::validate;
 use crate::kafka::cluster::ReplicaSet;
 use crate::kafka::connect::{connect, error_text};
 use crate::kafka::groups::{self, GroupQuery, NextRecord};
 use crate::kafka::monitor::{Change, ClusterMonitor, Health};
 use crate::kafka::record_times::RecordTimes;
 use crate::kafka::topics;
-use crate::topic::apply::{Creation, apply};
-use crate::topic::validate::validate;
 
 /// Less than the timeout of a request.
 const FAST: Duration = Duration::from_secs(14);

@@ -11,16 +11,16 @@ use millrace_tests::{Millrace, until};
 
 use super::apply::row;
 use super::fixture::{Fixture, group, topic};
-use crate::consumer_group::autoscale::Recommendations;
-use crate::consumer_group::initialize;
-use crate::consumer_group::queue::{self as setup, QueueContext, QueueOutcome};
-use crate::consumer_group::validate::{ValidatedGroup, validate};
-use crate::entity::EntityResource as _;
+use crate::controllers::consumer_group::initialize;
+use crate::controllers::consumer_group::queue::{self as setup, QueueContext, QueueOutcome};
+use crate::controllers::consumer_group::validate::{ValidatedGroup, validate};
 use crate::kafka::connect::connect;
 use crate::kafka::groups::{self, GroupObservation};
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::kafka::record_times::RecordTimes;
-use crate::problem::Problem;
+use crate::model::problem::Problem;
+use crate::runtime::entity::EntityResource as _;
+use crate::scaling::group::Recommendations;
 
 const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
 const START: &str = "share.auto.offset.reset";

@@ -10,14 +10,14 @@ use millrace_tests::manual::{check_page, metrics_table};
 use millrace_tests::{Millrace, free_port, local_address, paths, records, until};
 use serde_json::Value;
 
-use crate::conditions::is_true;
 use crate::kafka::connect::connect;
 use crate::kafka::groups::{self, DeadLetterTopic, GroupObservation, GroupQuery, Position, ShareSupport};
 use crate::kafka::monitor::{Health, TopicStats};
 use crate::kafka::record_times::RecordTimes;
-use crate::metrics::{Gauges, Metrics};
-use crate::objects::{GroupScaling, ObjectState};
-use crate::resource::ObjectKey;
+use crate::model::conditions::is_true;
+use crate::model::resource::ObjectKey;
+use crate::runtime::metrics::{Gauges, Metrics};
+use crate::runtime::objects::{GroupScaling, ObjectState};
 
 /// The metric names in a PromQL expression.
 fn names(expression: &str) -> BTreeSet<String> {
@@ -131,7 +131,7 @@ fn metrics_of_the_operator() -> String {
 fn the_page_of_metrics_is_current() {
     let metrics = metrics_table(&metrics_of_the_operator()).unwrap();
     // A gauge without a value is absent, so a new one needs a value in `metrics_of_the_operator`.
-    let source = include_str!("../metrics.rs").split("#[cfg(test)]").next().unwrap();
+    let source = include_str!("../runtime/metrics.rs").split("#[cfg(test)]").next().unwrap();
     for name in source.split('"').filter(|text| text.starts_with("millrace_")) {
         assert!(metrics.contains(&format!("`{name}`")), "{name} has no value");
     }

@@ -15,18 +15,18 @@ use millrace_protocol::records::{BatchOptions, ProducerState};
 use millrace_tests::{Cluster, Millrace, free_port, records, requests, until};
 
 use super::fixture::Fixture;
-use crate::broker_cluster::execute::brokers::{raise, set_min_insync_replicas};
-use crate::broker_cluster::plan::features::missing_levels;
-use crate::broker_cluster::plan::replicas::Replicas;
-use crate::consumer_group::autoscale::Recommendations;
-use crate::consumer_group::reset::{self, ResetState};
-use crate::consumer_group::validate::{ResetTarget, ValidatedReset};
+use crate::controllers::broker_cluster::execute::brokers::{raise, set_min_insync_replicas};
+use crate::controllers::broker_cluster::plan::features::missing_levels;
+use crate::controllers::broker_cluster::plan::replicas::Replicas;
+use crate::controllers::consumer_group::reset::{self, ResetState};
+use crate::controllers::consumer_group::validate::{ResetTarget, ValidatedReset};
 use crate::kafka::cluster::{TRANSACTIONS_TOPIC, reassign, replica_sets};
 use crate::kafka::connect::connect;
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
 use crate::kafka::hanging::Detector;
 use crate::kafka::monitor::{Change, ClusterMonitor, now_ms};
 use crate::kafka::record_times::RecordTimes;
+use crate::scaling::group::Recommendations;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 const SMALL: [&str; 2] = ["offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"];

@@ -17,13 +17,13 @@ use tokio::runtime::Runtime;
 
 use super::fixture::{Output, output};
 use crate::certificates::ClientAccess;
+use crate::controllers::user::apply::{ApplyOutcome, apply, observe, remove};
+use crate::controllers::user::plan::{UserChange, UserObservation};
+use crate::controllers::user::secret::{ClientSettings, Files};
+use crate::controllers::user::validate::validate;
 use crate::kafka::connect::connect;
-use crate::metrics::now_seconds;
-use crate::resource::ObjectKey;
-use crate::user::apply::{ApplyOutcome, apply, observe, remove};
-use crate::user::plan::{UserChange, UserObservation};
-use crate::user::secret::{ClientSettings, Files};
-use crate::user::validate::validate;
+use crate::model::resource::ObjectKey;
+use crate::runtime::metrics::now_seconds;
 
 const GRANTS: &str = "consume: [{topicPrefix: own-, group: readers}], produce: [{topicPrefix: own-}]";
 

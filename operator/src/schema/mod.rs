@@ -1,7 +1,0 @@
-//! Schemas: each manages a subject of the brokers' schema registry.
-
-pub(crate) mod apply;
-pub(crate) mod offline;
-mod reconcile;
-pub(crate) mod registry;
-pub(crate) mod validate;
