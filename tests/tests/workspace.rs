@@ -507,12 +507,12 @@ const CLI_MODULES: &str = "terminal::failure terminal::arguments terminal::style
     cluster::groups::describe cluster::groups::declared cluster::groups::readers cluster::groups::share cluster::groups::losses cluster::groups::lag \
     cluster::groups::offsets cluster::groups::offsets_csv cluster::queues benchmark kafka commands";
 
-/// The path of a file's module inside the command line, and the paths in that crate which it names outside its tests.
-fn cli_imports(path: &Path, text: &str) -> Option<(String, Vec<String>)> {
-    let file = path.strip_prefix(paths::repository().join("broker/cli/src")).ok()?.to_str()?;
+/// The path of a file's module inside the crate in `directory`, and the paths in that crate which it names outside its tests.
+fn imports(directory: &str, path: &Path, text: &str) -> Option<(String, Vec<String>)> {
+    let file = path.strip_prefix(paths::repository().join(directory)).ok()?.to_str()?;
     let module = Vec::from_iter(file.trim_end_matches(".rs").trim_end_matches("/mod").split('/'));
 
-    let code = text.split("#[cfg(test)]").next()?.replace(",\n", ",").replace("{\n", "{");
+    let code = text.split("#[cfg(test)]\nmod tests {").next()?.replace(",\n", ",").replace("{\n", "{");
     let is_in_path = |letter: char| letter.is_alphanumeric() || "_:".contains(letter);
     let mut used = Vec::new();
     for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
@@ -538,24 +538,31 @@ fn is_inside(path: &str, module: &str) -> bool {
     format!("{path}::").starts_with(&format!("{module}::"))
 }
 
-#[test]
-fn no_import_in_the_command_line_runs_upwards() {
-    let position = |path: &str| CLI_MODULES.split_whitespace().position(|module| is_inside(path, module));
+/// Checks that each of `layers` uses only those before it. The modules in `lists` only declare others.
+fn check_layers(directory: &str, layers: &str, lists: &[&str]) {
+    let position = |path: &str| layers.split_whitespace().position(|layer| is_inside(path, layer));
     check_sources(|path, text| {
-        let (module, used) = cli_imports(path, text)?;
+        let (module, used) = imports(directory, path, text)?;
         let Some(own) = position(&module) else {
-            let lists_modules =
-                ["lib", "terminal", "records", "cluster", "cluster::groups"].contains(&&*module);
-            return (!lists_modules).then(|| "its module is missing in this test".into());
+            return (!lists.contains(&&*module)).then(|| "its module is missing in this test".into());
         };
         used.iter().find(|used| position(used) > Some(own)).map(|used| format!("uses {used}"))
     });
 }
 
 #[test]
+fn no_import_in_the_command_line_runs_upwards() {
+    check_layers(
+        "broker/cli/src",
+        CLI_MODULES,
+        &["lib", "terminal", "records", "cluster", "cluster::groups"],
+    );
+}
+
+#[test]
 fn no_command_imports_another() {
     check_sources(|path, text| {
-        let (module, used) = cli_imports(path, text)?;
+        let (module, used) = imports("broker/cli/src", path, text)?;
         let command = format!("commands::{}", module.strip_prefix("commands::")?.split("::").next()?);
         let is_foreign = |used: &&String| {
             is_inside(used, "kafka") || (is_inside(used, "commands") && !is_inside(used, &command))
@@ -620,6 +627,27 @@ fn only_requests_and_startup_name_services() {
     });
 }
 
+/// The modules of the operator. Each may use only those before it.
+const OPERATOR_MODULES: &str = "model kafka kubernetes manifests certificates scaling \
+    runtime::objects runtime::status runtime::status_rate_limit runtime::index runtime::metrics runtime::monitors \
+    runtime::namespace_owner runtime::leader_election runtime::creators runtime::workloads runtime::context runtime::controller \
+    runtime::deletion runtime::entity runtime::http controllers commands tests";
+
+#[test]
+fn no_import_in_the_operator_runs_upwards() {
+    check_layers("operator/src", OPERATOR_MODULES, &["lib", "main", "runtime"]);
+}
+
+#[test]
+fn no_controller_imports_another() {
+    check_sources(|path, text| {
+        let (module, used) = imports("operator/src", path, text)?;
+        let own = format!("controllers::{}", module.strip_prefix("controllers::")?.split("::").next()?);
+        let foreign = used.iter().find(|used| is_inside(used, "controllers") && !is_inside(used, &own));
+        foreign.map(|used| format!("uses {used}; move it to a layer below the controllers"))
+    });
+}
+
 /// The modules of the operator's `broker_cluster`. Each may use only those before it.
 const BROKER_CLUSTER_MODULES: &str = "http migration validate pools security build children claims listeners \
     plan::roll plan::quorum plan::replicas plan::configs plan::objects plan::evictions plan::pause plan::spread plan::volumes plan::secrets \
@@ -640,28 +668,16 @@ fn broker_cluster_module(path: &Path) -> Option<Vec<&str>> {
 #[test]
 fn no_import_in_broker_cluster_runs_upwards() {
     let position = |path: &str| {
-        let mut modules = BROKER_CLUSTER_MODULES.split_whitespace();
-        modules.position(|module| format!("{path}::").starts_with(&format!("{module}::")))
+        let path = path.strip_prefix("controllers::broker_cluster::")?;
+        BROKER_CLUSTER_MODULES.split_whitespace().position(|module| is_inside(path, module))
     };
     check_sources(|path, text| {
-        let module = broker_cluster_module(path)?;
-        let Some(own) = position(&module.join("::")) else {
+        broker_cluster_module(path)?;
+        let (module, used) = imports("operator/src", path, text)?;
+        let Some(own) = position(&module) else {
             return Some("its module is missing in this test".into());
         };
-        let outside_tests = text.split("#[cfg(test)]").next()?.replace("\npub(crate) use ", "\nuse ");
-        let imports = outside_tests.split("\nuse ").skip(1).filter_map(|rest| {
-            let import: String = rest.split(';').next()?.split_whitespace().collect();
-            if let Some(absolute) = import.strip_prefix("crate::controllers::broker_cluster::") {
-                return Some(absolute.to_owned());
-            }
-            let parent = module.get(..module.len().checked_sub(import.matches("super::").count())?)?;
-            Some([parent, &[import.trim_start_matches("super::")]].concat().join("::"))
-        });
-        let mut used = imports.flat_map(|import| {
-            let (prefix, list) = import.split_once('{').unwrap_or(("", import.as_str()));
-            Vec::from_iter(list.trim_end_matches('}').split(',').map(|item| format!("{prefix}{item}")))
-        });
-        used.find(|used| position(used) > Some(own)).map(|used| format!("uses {used}"))
+        used.iter().find(|used| position(used) > Some(own)).map(|used| format!("uses {used}"))
     });
 }
 

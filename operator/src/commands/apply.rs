@@ -21,10 +21,11 @@ use super::check::print_findings;
 use super::{print, print_error};
 use crate::commands::check::checker::Checker;
 use crate::controllers::topic::status::REASSIGNING;
-use crate::kafka::connect::{connect, error_text};
+use crate::kafka::connect::connect;
 use crate::kafka::monitor::ClusterMonitor;
 use crate::model::conditions::RESTORING;
 use crate::model::printable::printable;
+use crate::model::problem::error_text;
 
 const SERVERS_VARIABLE: &str = "MILLRACE_BOOTSTRAP_SERVER";
 const DEFAULT_SERVER: &str = "127.0.0.1";

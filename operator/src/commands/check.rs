@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Args;
 use owo_colors::OwoColorize;
 
-use self::checker::{Checker, Finding, invalid_configs, is_ours, notes, too_many_partitions};
+use self::checker::{Checker, Finding, invalid_configs, notes, too_many_partitions};
 use super::print;
 use crate::manifests;
 use crate::model::printable::printable;
@@ -42,7 +42,7 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     print_findings(&notes(&manifests))?;
-    let ours = manifests.iter().filter(|manifest| is_ours(manifest)).count();
+    let ours = manifests.iter().filter(|manifest| manifest.is_ours()).count();
     let others = manifests.len() - ours;
     let skipped = if others > 0 { format!(", {others} of other kinds skipped") } else { String::new() };
     let are = if ours == 1 { "resource is" } else { "resources are" };

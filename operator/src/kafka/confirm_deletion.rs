@@ -5,8 +5,7 @@ use k8s_openapi::jiff::tz::TimeZone;
 use k8s_openapi::jiff::{Timestamp, ToSpan};
 use millrace_client::{AlterConfigOp, ClientError, RecordsAtRisk, retention_setting};
 
-use crate::kafka::connect::error_text;
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 pub(crate) const WOULD_DELETE_RECORDS: &str = "WouldDeleteRecords";
 

@@ -1,4 +1,4 @@
-//! The operator's Kafka client, and its errors as text for conditions.
+//! The operator's Kafka client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,44 +36,5 @@ impl ClusterMonitor {
     /// The operator's certificate; `None` if it connects in plaintext.
     pub(crate) fn tls(&self) -> Option<&Tls> {
         self.admin().client().config().security.tls.as_deref()
-    }
-}
-
-/// The error and what to do about it. The text is the same whenever the error occurs, so that a condition
-/// with it does not change.
-pub(crate) fn error_text(error: &ClientError) -> String {
-    match error.hint() {
-        Some(hint) => format!("{}; {hint}", stable_text(error)),
-        None => stable_text(error),
-    }
-}
-
-/// The error without durations and without the order in which brokers were tried.
-pub(super) fn stable_text(error: &ClientError) -> String {
-    match error {
-        ClientError::TimedOut { last: Some(last), .. } => stable_text(last),
-        ClientError::TimedOut { what, last: None, .. } => format!("{what} timed out"),
-        ClientError::NoBrokers { tried } => {
-            let mut tried = tried.clone();
-            tried.sort_unstable();
-            ClientError::NoBrokers { tried }.to_string()
-        }
-        error => error.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_same_error_has_the_same_text() {
-        let tried = |lines: [&str; 2]| ClientError::NoBrokers { tried: lines.map(str::to_owned).into() };
-        let timeout = |after_ms, last| ClientError::TimedOut { what: "Metadata".into(), after_ms, last };
-        let first = timeout(14_213, Some(Box::new(tried(["a: refused", "b: refused"]))));
-        let second = timeout(15_001, Some(Box::new(tried(["b: refused", "a: refused"]))));
-        assert_eq!(error_text(&first), error_text(&second));
-        assert!(error_text(&first).contains("a: refused"), "{}", error_text(&first));
-        assert_eq!(error_text(&timeout(1, None)), error_text(&timeout(2, None)));
     }
 }

@@ -10,9 +10,9 @@ use millrace_client::{
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::group_topics::GroupTopic;
 
-use super::connect::stable_text;
 use super::record_times::RecordTimes;
 use super::topics::{self, count, ignore_unknown_topic, single_result};
+use crate::model::problem::stable_text;
 
 mod configs;
 mod mirrors;

@@ -18,13 +18,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch::Batcher;
 use super::cluster::{ClusterObservation, reassign};
-use super::connect::error_text;
 use super::groups::{self, GroupObservation, GroupQuery};
 use super::hanging::HangingTransaction;
 use super::record_times::RecordTimes;
 use super::throttle;
 use super::throughput::MetricsClient;
 use super::topics::{self, ConfigOperations, Observed};
+use crate::model::problem::error_text;
 
 mod faults;
 mod group;

@@ -11,7 +11,7 @@ use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
-use crate::runtime::metrics::escape_label;
+use crate::model::printable::escape_label;
 
 const METRICS_PORT: u16 = 9644;
 /// Has only the metrics below and a few others.

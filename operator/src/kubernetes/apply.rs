@@ -14,10 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::{ReconcileError, ignore_not_found};
-use crate::model::resource::{FIELD_MANAGER, ObjectKey, is_deleted};
-
-/// The label of objects that the operator creates, and its value.
-pub(crate) const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "millrace-operator");
+use crate::model::resource::{FIELD_MANAGER, MANAGED_BY, ObjectKey, is_deleted};
 
 /// Any kind of object in a namespace.
 pub(crate) trait Child:

@@ -5,9 +5,8 @@ use std::time::Duration;
 use millrace_client::ClientError;
 use thiserror::Error;
 
-use crate::kafka::connect::error_text;
 use crate::model::conditions::BROKER_ERROR;
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 #[derive(Debug, Error)]
 pub(crate) enum ReconcileError {

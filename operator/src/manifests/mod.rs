@@ -14,7 +14,6 @@ use millrace_client::text;
 use serde_json::Value;
 
 use self::value::Limits;
-use crate::commands::check::checker::is_ours;
 use crate::model::resource::ObjectKey;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -27,6 +26,11 @@ pub(crate) struct Manifest {
 impl Manifest {
     pub(crate) fn api_version(&self) -> &str {
         self.value["apiVersion"].as_str().unwrap_or_default()
+    }
+
+    /// Whether it belongs to Millrace's API group, in any version.
+    pub(crate) fn is_ours(&self) -> bool {
+        self.api_version().starts_with("millrace.dev/")
     }
 
     pub(crate) fn kind(&self) -> &str {
@@ -96,7 +100,7 @@ pub(crate) fn parse(source: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
 fn contains_ours(value: &Value) -> bool {
     let mut manifests = Vec::new();
     let added = add(Manifest { source: String::new(), value: value.clone() }, &mut manifests);
-    added.is_ok() && manifests.iter().any(is_ours)
+    added.is_ok() && manifests.iter().any(Manifest::is_ours)
 }
 
 /// Adds a resource, or the items of a `List` or of a list of one kind, such as `TopicList`.

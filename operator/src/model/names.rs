@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::kubernetes::apply::MANAGED_BY;
-use crate::model::resource::ObjectKey;
+use crate::model::resource::{MANAGED_BY, ObjectKey};
 
 /// For the brokers of the cluster, if there are several.
 pub(crate) const BROKERS_PORT: i32 = 9091;

@@ -11,6 +11,11 @@ pub(crate) fn printable(text: &str) -> String {
     millrace_client::escape::text(text).into_owned()
 }
 
+/// The value of a label in Prometheus' text format.
+pub(crate) fn escape_label(value: &str) -> String {
+    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
+}
+
 /// Formats the message and the fields of a log event as one [`printable`] line.
 pub(crate) struct PrintableFields;
 

@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 
 /// The field manager of server-side apply.
 pub(crate) const FIELD_MANAGER: &str = "millrace-operator";
+/// The label of objects that the operator creates, and its value.
+pub(crate) const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "millrace-operator");
 /// Keeps a deleted resource until its topic, group or user is deleted.
 pub(crate) const FINALIZER: &str = "millrace.dev/cleanup";
 

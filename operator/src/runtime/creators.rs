@@ -18,9 +18,9 @@ use tokio::sync::Mutex;
 
 use crate::kafka::configs::diff;
 use crate::kafka::topics::{self, TopicObservation};
-use crate::kubernetes::apply::{MANAGED_BY, ownership_conflict};
+use crate::kubernetes::apply::ownership_conflict;
 use crate::kubernetes::error::ReconcileError;
-use crate::model::resource::{FIELD_MANAGER, ObjectKey};
+use crate::model::resource::{FIELD_MANAGER, MANAGED_BY, ObjectKey};
 
 /// How long a ConfigMap is used before it is read again. Administrators may edit it.
 const CACHED_FOR: Duration = Duration::from_secs(30);

@@ -15,7 +15,6 @@ use millrace_metadata::acls::ResourceKind;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::controllers::user::scope::{NOT_ALLOWED, Scope, prefixes};
 use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::kubernetes::error::ReconcileError;
@@ -25,6 +24,7 @@ use crate::model::conditions::{
 };
 use crate::model::problem::Problem;
 use crate::model::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
+use crate::model::scope::{NOT_ALLOWED, Scope, prefixes};
 use crate::runtime::context::Context;
 use crate::runtime::controller::{Controller, Reconciler, reference};
 use crate::runtime::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};

@@ -14,9 +14,9 @@ use millrace_schemas::topic_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::controllers::user::scope::{Scope, prefixes};
 use crate::kubernetes::scale::Workload;
 use crate::model::resource::ObjectKey;
+use crate::model::scope::{Scope, prefixes};
 
 /// How long Users keep their ACLs for a topic whose Topic was deleted. A renamed Topic takes over in this time.
 const REVOCATION_DELAY: Duration = Duration::from_secs(5);

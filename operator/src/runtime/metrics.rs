@@ -13,6 +13,7 @@ use prometheus::{Error, HistogramOpts, HistogramVec, IntCounterVec, Opts, Regist
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::{Health, TopicStats, now_ms};
 use crate::kubernetes::error::ReconcileError;
+use crate::model::printable::escape_label;
 use crate::model::resource::{ManagedResource, ObjectKey};
 use crate::runtime::objects::{GroupScaling, ObjectState};
 
@@ -303,11 +304,6 @@ fn encode_labels(names: &[&str], values: &[&str]) -> String {
     );
     labels.sort_unstable();
     labels.join(",")
-}
-
-/// The value of a label in Prometheus' text format.
-pub(crate) fn escape_label(value: &str) -> String {
-    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 
 pub(crate) fn now_seconds() -> f64 {

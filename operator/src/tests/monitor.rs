@@ -19,11 +19,12 @@ use crate::controllers::consumer_group::validate::{ResetTarget, ValidatedReset};
 use crate::controllers::topic::apply::{Creation, apply};
 use crate::controllers::topic::validate::validate;
 use crate::kafka::cluster::ReplicaSet;
-use crate::kafka::connect::{connect, error_text};
+use crate::kafka::connect::connect;
 use crate::kafka::groups::{self, GroupQuery, NextRecord};
 use crate::kafka::monitor::{Change, ClusterMonitor, Health};
 use crate::kafka::record_times::RecordTimes;
 use crate::kafka::topics;
+use crate::model::problem::error_text;
 
 /// Less than the timeout of a request.
 const FAST: Duration = Duration::from_secs(14);

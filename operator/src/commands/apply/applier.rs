@@ -15,7 +15,7 @@ use millrace_client::ClientError;
 use millrace_crds::{ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION, TopicOrigin, TopicStatus};
 use millrace_metadata::config::DEAD_LETTER_ENABLE;
 
-use crate::commands::check::checker::{Checker, Finding, Resource, is_ours, notes, partition_limit_error};
+use crate::commands::check::checker::{Checker, Finding, Resource, notes, partition_limit_error};
 use crate::controllers::consumer_group::queue::{self, QueueContext, QueueOutcome};
 use crate::controllers::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::controllers::consumer_group::status::unmanageable;
@@ -98,8 +98,10 @@ pub(crate) fn load(
     if !findings.is_empty() {
         return Ok(Err(findings));
     }
-    let (users, ours): (Vec<_>, Vec<_>) =
-        manifests.iter().filter(|manifest| is_ours(manifest)).partition(|manifest| manifest.kind() == "User");
+    let (users, ours): (Vec<_>, Vec<_>) = manifests
+        .iter()
+        .filter(|manifest| manifest.is_ours())
+        .partition(|manifest| manifest.kind() == "User");
     let resources = Vec::from_iter(
         ours.into_iter().filter_map(|manifest| Some((manifest, Resource::parse(manifest).ok()?))),
     );

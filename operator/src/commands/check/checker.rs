@@ -133,7 +133,7 @@ impl Checker {
     pub(crate) fn check(&self, manifests: &[Manifest], before: &[Manifest]) -> Vec<Finding> {
         let old: BTreeMap<(&str, ObjectKey), &Value> =
             before.iter().map(|manifest| ((manifest.kind(), manifest.key()), &manifest.value)).collect();
-        let ours = manifests.iter().filter(|manifest| is_ours(manifest));
+        let ours = manifests.iter().filter(|manifest| manifest.is_ours());
         let mut findings: Vec<Finding> = ours
             .flat_map(|manifest| {
                 self.check_one(manifest, old.get(&(manifest.kind(), manifest.key())).copied())
@@ -207,7 +207,7 @@ fn schema_finding(manifest: &Manifest, error: &ValidationError) -> Finding {
 
 /// Topics with more new partitions than brokers create at once. All are new unless the Topic is in `before`.
 pub(crate) fn too_many_partitions(manifests: &[Manifest], before: &[Manifest]) -> Vec<Finding> {
-    let is_topic = |manifest: &&Manifest| is_ours(manifest) && manifest.kind() == "Topic";
+    let is_topic = |manifest: &&Manifest| manifest.is_ours() && manifest.kind() == "Topic";
     let partitions =
         |manifest: &Manifest| manifest.value["spec"]["partitions"].as_u64().unwrap_or(0) as usize;
     let old: BTreeMap<ObjectKey, usize> =
@@ -231,7 +231,7 @@ pub(crate) fn partition_limit_error(added: usize) -> Option<String> {
 /// Topic, group and broker configs that Millrace rejects: misspelled names, invalid values and contradictions.
 pub(crate) fn invalid_configs(manifests: &[Manifest]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for manifest in manifests.iter().filter(|manifest| is_ours(manifest)) {
+    for manifest in manifests.iter().filter(|manifest| manifest.is_ours()) {
         let errors = match Resource::parse(manifest) {
             Ok(Resource::Topic(topic)) => topic.validate().map(|topic| topic_config_errors(topic.configs)),
             Ok(Resource::Group(group)) => group.validate().map(|group| {
@@ -282,17 +282,12 @@ pub(crate) fn broker_config_error(name: &str, value: &str) -> Option<ConfigError
     }
 }
 
-/// Whether a manifest belongs to Millrace's API group, in any version.
-pub(crate) fn is_ours(manifest: &Manifest) -> bool {
-    manifest.api_version().starts_with("millrace.dev/")
-}
-
 /// Resources that are defined twice, or describe the same topic, group or user.
 fn conflicts(manifests: &[Manifest]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut objects: BTreeMap<(&str, ObjectKey), &Manifest> = BTreeMap::new();
     let mut entities: BTreeMap<(&str, KafkaEntity), (ObjectKey, String)> = BTreeMap::new();
-    for manifest in manifests.iter().filter(|manifest| is_ours(manifest)) {
+    for manifest in manifests.iter().filter(|manifest| manifest.is_ours()) {
         let (kind, key) = (manifest.kind(), manifest.key());
         if let Some(first) = objects.insert((kind, key.clone()), manifest) {
             let message = format!("the resource is also defined in {}", first.source);

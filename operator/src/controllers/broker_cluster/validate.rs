@@ -21,7 +21,6 @@ use millrace_crds::{
 use millrace_metadata::config::{MIN_INSYNC_REPLICAS, UpdateMode, broker_def};
 
 pub(crate) use self::pools::Pool;
-pub(crate) use self::storage::bytes;
 use super::http::HttpApi;
 use super::migration::Migration;
 use crate::kafka::monitor::TopicDefaults;

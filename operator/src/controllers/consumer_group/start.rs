@@ -15,11 +15,10 @@ use millrace_protocol::messages::group_topics::GroupTopic;
 
 use super::{ValidatedGroup, mirror};
 use crate::kafka::configs::{ConfigChange, diff};
-use crate::kafka::connect::error_text;
 use crate::kafka::groups::{self, GroupObservation, NextRecord, STABLE};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::model::conditions::{MOVED, START_KNOWN, find, is_false, is_true, is_unknown};
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 /// How long to wait until the coordinator has the config.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);

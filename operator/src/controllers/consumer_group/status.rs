@@ -8,14 +8,13 @@ use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use super::reset::{ResetState, is_outdated, status_after, status_without, unmet_offset};
 use super::validate::ValidatedReset;
 use super::{ValidatedGroup, mirror};
-use crate::kafka::connect::error_text;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation, STABLE};
 use crate::kafka::rates::with_hysteresis;
 use crate::model::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true,
     is_unknown, set_conditions,
 };
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 const PARTITIONS_UNKNOWN: &str = "PartitionsUnknown";
 const WAITING_FOR_MEMBERS: &str = "WaitingForMembers";

@@ -13,11 +13,10 @@ use super::plan::{TopicChange, TopicPlan, plan};
 use super::validate::{SIZE_LIMITS, explain_refusal, is_size_limit};
 use crate::kafka::configs::ConfigChange;
 use crate::kafka::confirm_deletion;
-use crate::kafka::connect::error_text;
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::{self, TopicObservation};
 use crate::model::conditions::BROKER_ERROR;
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 

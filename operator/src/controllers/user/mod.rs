@@ -6,7 +6,7 @@ mod leftovers;
 pub(crate) mod plan;
 mod polling;
 pub(crate) mod reconcile;
-pub(crate) mod scope;
+mod scope;
 pub(crate) mod secret;
 pub(crate) mod source;
 pub(crate) mod validate;

@@ -9,8 +9,8 @@ use millrace_metadata::acls::{
 };
 
 use super::secret::chosen_secret_name;
-use crate::controllers::broker_cluster::validate::bytes;
 use crate::model::problem::Problem;
+use crate::model::quantity::bytes;
 use crate::model::resource::ObjectKey;
 use crate::runtime::index::KafkaEntity;
 

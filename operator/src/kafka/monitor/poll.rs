@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::backup::{self, BackupObservation};
 use super::super::cluster::{self, ClusterObservation, ReplicationSummary};
-use super::super::connect::error_text;
 use super::super::groups::{self, Offsets};
 use super::super::hanging::Detector;
 use super::super::record_times::RecordTimes;
@@ -22,6 +21,7 @@ use super::{
     BrokerFaults, Change, ChangeListener, Digest, FAILURE_GRACE, GroupQuery, Health, MonitoredTopic, State,
     now_ms,
 };
+use crate::model::problem::error_text;
 
 /// Between two polls.
 const PERIOD: Duration = Duration::from_secs(5);

@@ -3,14 +3,14 @@
 use millrace_crds::API_VERSION;
 use serde_json::Value;
 
-use super::{Finding, is_ours};
+use super::Finding;
 use crate::manifests::Manifest;
 
 /// Documents that are skipped, and fields without a value.
 pub(crate) fn notes(manifests: &[Manifest]) -> Vec<Finding> {
     let mut notes = Vec::new();
     for manifest in manifests {
-        if !is_ours(manifest) {
+        if !manifest.is_ours() {
             notes.push(Finding::new(manifest, "", format!("skipped: {}", why_skipped(manifest))));
             continue;
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::FutureExt as _;
 use kube::ResourceExt as _;
 
-use crate::commands::check::checker::{Finding, Resource, is_ours};
+use crate::commands::check::checker::{Finding, Resource};
 use crate::controllers::schema::apply::apply;
 use crate::controllers::schema::registry::{INCOMPATIBLE, INVALID_SCHEMA, Registry, RegistryError};
 use crate::controllers::schema::validate::{ValidatedSchema, in_order, validate};
@@ -18,7 +18,7 @@ type ByCluster<'a> = BTreeMap<ObjectKey, BTreeMap<String, (&'a Manifest, Validat
 /// Leaves out Schemas that refer to a numbered version, because only the cluster knows its text.
 fn by_cluster(manifests: &[Manifest]) -> ByCluster<'_> {
     let mut clusters = ByCluster::new();
-    for manifest in manifests.iter().filter(|manifest| is_ours(manifest) && manifest.kind() == "Schema") {
+    for manifest in manifests.iter().filter(|manifest| manifest.is_ours() && manifest.kind() == "Schema") {
         let Ok(Resource::Schema(resource)) = Resource::parse(manifest) else { continue };
         let schema = validate(&resource.name_any(), &resource.spec);
         if schema.references.iter().all(|reference| reference.version.is_none()) {

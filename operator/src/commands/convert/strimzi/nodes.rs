@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::Difference::Deletion;
 use super::Severity::{self, Note};
 use super::source::Source;
-use crate::controllers::broker_cluster::validate::bytes;
+use crate::model::quantity::bytes;
 
 /// For brokers whose storage has no size.
 const DEFAULT_SIZE: &str = "10Gi";

@@ -9,8 +9,8 @@ use super::source::Source;
 use super::{Input, pruned, unless_empty, watched_namespace};
 use crate::controllers::user::source::CONSENT_LABEL;
 use crate::controllers::user::validate::validate;
-use crate::kubernetes::apply::MANAGED_BY;
 use crate::manifests::Manifest;
+use crate::model::resource::MANAGED_BY;
 
 const AUTHENTICATION: &str = "spec.authentication";
 const AUTHORIZATION: &str = "spec.authorization";

@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 
 use crate::certificates::pem;
 use crate::controllers::broker_cluster::plan::secrets::files_of;
-use crate::kubernetes::apply::MANAGED_BY;
 use crate::model::names::INSTANCE_LABEL;
-use crate::model::resource::{FIELD_MANAGER, ObjectKey};
+use crate::model::resource::{FIELD_MANAGER, MANAGED_BY, ObjectKey};
 
 fn params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }

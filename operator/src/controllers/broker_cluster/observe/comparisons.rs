@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::controllers::broker_cluster::plan::survey::{CopiedPartition, Verdicts};
-use crate::kafka::connect::error_text;
+use crate::model::problem::error_text;
 use crate::model::resource::ObjectKey;
 
 /// They take about 15 MB of the operator's memory.

@@ -9,7 +9,7 @@ use millrace_protocol::records::MAGIC_V2;
 use parking_lot::Mutex;
 
 use crate::controllers::broker_cluster::plan::survey::MixedCluster;
-use crate::kafka::connect::error_text;
+use crate::model::problem::error_text;
 use crate::model::resource::ObjectKey;
 
 /// Each batch can take a megabyte of the operator's memory.

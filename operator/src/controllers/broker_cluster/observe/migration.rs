@@ -21,11 +21,10 @@ use crate::controllers::broker_cluster::plan::observed::ClusterResource;
 use crate::controllers::broker_cluster::plan::survey::{MixedCluster, Survey};
 use crate::controllers::broker_cluster::security::PHASE_ANNOTATION;
 use crate::kafka::cluster::{configs, quorum, replica_sets};
-use crate::kafka::connect::error_text;
 use crate::kafka::topics;
 use crate::kubernetes::apply::{list, ownership_conflict};
 use crate::kubernetes::error::{ReconcileError, ignore_not_found};
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 /// Sets the state of the cluster's migration. That of an earlier cluster counts only if its volumes remain.
 pub(crate) async fn load_state(

@@ -23,9 +23,9 @@ use crate::controllers::broker_cluster::build::migration as build;
 use crate::controllers::broker_cluster::build::stateful_set::has_generation;
 use crate::controllers::broker_cluster::children::Children;
 use crate::controllers::broker_cluster::migration::{Migration, State, object_name};
-use crate::kafka::connect::error_text;
 use crate::kafka::topics::count;
 use crate::model::conditions::{MIGRATED, READY, is_false, is_true, merge_conditions, set_conditions};
+use crate::model::problem::error_text;
 
 /// How often the cluster is checked while no node of Millrace runs. No event reports a change of Kafka.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);

@@ -16,10 +16,10 @@ use crate::controllers::broker_cluster::ValidatedCluster;
 use crate::controllers::broker_cluster::build::properties::log_dir;
 use crate::controllers::broker_cluster::children::{Volume, claim_of};
 use crate::controllers::broker_cluster::pools::NodeSet;
-use crate::controllers::broker_cluster::validate::bytes;
 use crate::kubernetes::error::ReconcileError;
 use crate::model::conditions::{STORAGE_RESIZED, is_false};
 use crate::model::problem::Problem;
+use crate::model::quantity::bytes;
 
 /// How often the free space of volumes that may grow is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(20);

@@ -16,8 +16,8 @@ use crate::controllers::broker_cluster::build::properties::node_listeners;
 use crate::controllers::broker_cluster::children::Children;
 use crate::controllers::broker_cluster::validate::VOTERS_MAX;
 use crate::kafka::cluster::Quorum;
-use crate::kafka::connect::error_text;
 use crate::model::names;
+use crate::model::problem::error_text;
 
 /// Why the `missing` brokers are not controllers yet.
 fn reason_to_wait(mut missing: Vec<i32>, is_ready: impl Fn(i32) -> bool) -> String {

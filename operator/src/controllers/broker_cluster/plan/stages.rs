@@ -22,10 +22,9 @@ use super::{
 use crate::controllers::broker_cluster::build;
 use crate::controllers::broker_cluster::children::{BrokerPod, Children};
 use crate::controllers::broker_cluster::validate::{RETENTION_MS, validate};
-use crate::kafka::connect::error_text;
 use crate::kafka::monitor::Health;
 use crate::model::conditions::{BROKER_ERROR, CONFIG_APPLIED, EVICTABLE, is_false, is_unknown};
-use crate::model::problem::Problem;
+use crate::model::problem::{Problem, error_text};
 
 const STAGES: &[Stage] = &[
     probe_brokers,

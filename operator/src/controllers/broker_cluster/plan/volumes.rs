@@ -6,8 +6,8 @@ use millrace_crds::Condition;
 use super::roll::Step;
 use crate::controllers::broker_cluster::children::{Children, Volume};
 use crate::controllers::broker_cluster::pools::NodeSet;
-use crate::controllers::broker_cluster::validate::bytes;
 use crate::model::conditions::{CLAIM_DELETED, PERSISTENT_STORAGE, is_false};
+use crate::model::quantity::bytes;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct VolumePlan {
@@ -129,30 +129,5 @@ mod tests {
         assert_eq!(smallest_size(&failed).as_deref(), Some("1Gi"));
         assert_eq!(smallest_size(&[volume("data-0", "2Gi", Some("20Gi"))]).as_deref(), Some("2Gi"));
         assert_eq!((smallest_size(&[volume("data-0", "2Gi", None)]), smallest_size(&[])), (None, None));
-    }
-
-    #[test]
-    fn quantities_have_binary_and_decimal_suffixes() {
-        for (quantity, expected) in [
-            ("1Gi", Some(1 << 30)),
-            ("1024Mi", Some(1 << 30)),
-            ("2Ki", Some(2048)),
-            ("1.5Gi", Some(3 << 29)),
-            ("1G", Some(1_000_000_000)),
-            ("1e9", Some(1_000_000_000)),
-            ("1.1Gi", Some(1_181_116_007)),
-            ("1181116006400m", Some(1_181_116_007)),
-            ("4.07G", Some(4_070_000_000)),
-            ("1E", Some(1_000_000_000_000_000_000)),
-            ("1e99", None),
-            ("3k", Some(3000)),
-            ("12", Some(12)),
-            ("", None),
-            ("Gi", None),
-            ("-1Gi", None),
-            ("ten", None),
-        ] {
-            assert_eq!(bytes(quantity), expected, "{quantity:?}");
-        }
     }
 }

@@ -1,6 +1,8 @@
-//! Validates the storage of the spec and of pools, and reads its sizes.
+//! Validates the storage of the spec and of pools.
 
 use millrace_crds::StorageSpec;
+
+use crate::model::quantity::bytes;
 
 pub(super) fn why_invalid(storage: &StorageSpec) -> Option<String> {
     let Some(size) = bytes(&storage.size).filter(|size| *size > 0) else {
@@ -8,24 +10,4 @@ pub(super) fn why_invalid(storage: &StorageSpec) -> Option<String> {
     };
     let max = storage.max_size.as_ref().filter(|max| bytes(max) < Some(size))?;
     Some(format!("storage.maxSize {max:?} must be a quantity of at least storage.size"))
-}
-
-/// The value of a Kubernetes quantity such as `10Gi`, `500M` or `1e9`, rounded up; `None` if it is invalid or negative. It is
-/// exact, because Kubernetes returns a size in another form, such as `1181116006400m` for `1.1Gi`.
-pub(crate) fn bytes(quantity: &str) -> Option<u128> {
-    const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-    const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
-    let (number, suffix) = quantity.split_at(quantity.find(char::is_alphabetic).unwrap_or(quantity.len()));
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let (factor, exponent) = if let Some((power, _)) = (1..).zip(BINARY).find(|(_, unit)| *unit == suffix) {
-        (1024_u128.pow(power), 0_i32)
-    } else if let Some((power, _)) = (-3_i32..).zip(DECIMAL).find(|(_, unit)| *unit == suffix) {
-        (1, 3 * power)
-    } else {
-        (1, suffix.strip_prefix(['e', 'E'])?.parse().ok()?)
-    };
-    let digits = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor)?;
-    let exponent = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
-    let scale = 10_u128.checked_pow(exponent.unsigned_abs())?;
-    if exponent < 0 { Some(digits.div_ceil(scale)) } else { digits.checked_mul(scale) }
 }

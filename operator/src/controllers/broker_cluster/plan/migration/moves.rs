@@ -10,7 +10,7 @@ use crate::controllers::broker_cluster::plan::action::{Action, Request};
 use crate::controllers::broker_cluster::plan::observed::{Observed, Read};
 use crate::controllers::broker_cluster::plan::survey::{CopiedPartition, MixedCluster};
 use crate::kafka::cluster::ReplicaSet;
-use crate::kafka::connect::error_text;
+use crate::model::problem::error_text;
 
 /// Maximum number of partitions that move at the same time. More are planned when half of them have moved.
 const MOVES_MAX: usize = 50;
