@@ -631,7 +631,7 @@ fn only_requests_and_startup_name_services() {
 const OPERATOR_MODULES: &str = "model kafka kubernetes manifests certificates scaling \
     runtime::objects runtime::status runtime::status_rate_limit runtime::index runtime::metrics runtime::monitors \
     runtime::namespace_owner runtime::leader_election runtime::creators runtime::workloads runtime::context runtime::controller \
-    runtime::deletion runtime::entity runtime::http controllers commands tests";
+    runtime::deletion runtime::cluster_access runtime::entity runtime::http controllers commands tests";
 
 #[test]
 fn no_import_in_the_operator_runs_upwards() {

@@ -1,5 +1,8 @@
 //! The controller of Topics, ConsumerGroups and Schemas. Each resource manages an entity of a Kafka cluster: a topic,
-//! a group or a subject. The deletion policy decides whether the entity is deleted together with the resource.
+//! a group or a subject.
+
+mod cleanup;
+mod tenants;
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
@@ -15,25 +18,17 @@ use millrace_metadata::acls::ResourceKind;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::kafka::cluster::ClusterObservation;
-use crate::kafka::monitor::{ClusterMonitor, Health};
+use crate::kafka::monitor::ClusterMonitor;
 use crate::kubernetes::error::ReconcileError;
-use crate::kubernetes::finalizer;
-use crate::model::conditions::{
-    CLUSTER_NOT_READY, CLUSTER_RESTORING, READY, RESOURCE_CONFLICT, find, is_false,
-};
+use crate::model::conditions::{READY, RESOURCE_CONFLICT, find};
 use crate::model::problem::Problem;
-use crate::model::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
-use crate::model::scope::{NOT_ALLOWED, Scope, prefixes};
+use crate::model::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted};
+use crate::model::scope::NOT_ALLOWED;
 use crate::runtime::context::Context;
 use crate::runtime::controller::{Controller, Reconciler, reference};
-use crate::runtime::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};
+use crate::runtime::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::runtime::status_rate_limit::{Figures, RateLimiter, can_wait};
 
-/// Requeue delay while a cluster has not responded yet. Its first response queues the resource earlier.
-const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(60);
-/// Requeue delay while it is unknown whether a cluster is being restored.
-const BACKUP_WAIT: Duration = Duration::from_secs(5);
 /// Requeue delay of a refused resource while another one has its name. No event reports that the other is refused too.
 const RIVAL_WAIT: Duration = Duration::from_secs(15);
 /// Events on retained entities that wait to be published. Further ones are dropped.
@@ -250,11 +245,11 @@ impl<E: EntityResource> Controller for EntityController<E> {
         result
     }
 
-    /// A resource that is paused from its start is never checked, so it must not hold a name.
     fn expire(status: &mut E::Status) {
         E::expire(status);
     }
 
+    /// A resource that is paused from its start is never checked, so it must not hold a name.
     async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
         E::claims(&reconciler.context.index).refuse(&reconciler.key);
         E::while_paused(reconciler);
@@ -262,63 +257,7 @@ impl<E: EntityResource> Controller for EntityController<E> {
     }
 
     async fn cleanup(reconciler: &mut Reconciler<'_, Self>) -> Result<Action, ReconcileError> {
-        if !finalizer::is_set(reconciler.object) {
-            return Ok(Action::await_change());
-        }
-        let entity = reconciler.object.entity();
-        if reconciler.deletes(&entity) {
-            match reconciler.why_kept(&entity.cluster).await? {
-                Some(reason) => {
-                    let note = format!("{} {} was not deleted, because {reason}", E::NOUN, entity.name);
-                    reconciler.warn("Retained", note).await;
-                }
-                None => reconciler.delete(&entity).await?,
-            }
-        }
-        E::before_removal(reconciler).await?;
-        reconciler.set_finalizer(false).await?;
-        Ok(Action::await_change())
-    }
-}
-
-/// For all resources that belong to a cluster.
-impl<C: Controller> Reconciler<'_, C> {
-    /// The cluster, if the resource may use it and owns its entity.
-    pub(crate) fn cluster_of_owner(
-        &self,
-        claims: &Claims<KafkaEntity>,
-        entity: &KafkaEntity,
-    ) -> Result<ClusterEntry, Problem> {
-        let (index, key) = (&self.context.index, &entity.cluster);
-        if index.is_invalid_cluster(key) {
-            return Err(Problem::new("ClusterUnreadable", invalid_cluster(key)));
-        }
-        let cluster = accessible(index.cluster(key), key, &self.key.namespace)?;
-        if let Some(owner) = index.owner(claims, entity).filter(|owner| *owner != self.key) {
-            let message = format!(
-                "{} {owner} already manages {:?}; delete one of the two resources",
-                C::Resource::KIND,
-                entity.name
-            );
-            return Err(Problem::new(RESOURCE_CONFLICT, message));
-        }
-        Ok(cluster)
-    }
-
-    /// The monitor of the cluster, if the brokers respond and the cluster is not being restored.
-    pub(crate) fn reachable(
-        &self,
-        key: &ObjectKey,
-        cluster: &ClusterEntry,
-    ) -> Result<Arc<ClusterMonitor>, ReconcileError> {
-        let monitor = self.context.monitors.get(key, cluster)?;
-        match monitor.health() {
-            Health::Reachable => check_restore(key, cluster, monitor.cluster().as_deref()).map(|()| monitor),
-            // The status stays as it is: otherwise, a restart of the operator would change every status
-            // twice.
-            Health::Unknown => Err(ReconcileError::Postponed(FIRST_RESPONSE_WAIT)),
-            Health::Unreachable(reason) => Err(Problem::new(CLUSTER_NOT_READY, reason).into()),
-        }
+        reconciler.clean_up().await
     }
 }
 
@@ -341,218 +280,5 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         // An unchanged status is not written, but the metrics get its conditions.
         self.update_status(if wait.is_some() { self.status.clone() } else { status }).await?;
         Ok(wait)
-    }
-
-    /// In a secured cluster of another namespace, a resource manages only what a User next to it may name.
-    pub(crate) fn check_scope(&self, is_creator: bool) -> Result<(), Problem> {
-        match self.object.governing_topic() {
-            Some(topic) => self.check_topics_in_scope([topic].iter()),
-            None => self.check_name(E::ACL_KIND, &self.object.entity().name, is_creator),
-        }
-    }
-
-    /// Like [`Self::check_scope`], for topics that the resource refers to.
-    pub(crate) fn check_topics_in_scope<'t>(
-        &self,
-        mut topics: impl Iterator<Item = &'t String>,
-    ) -> Result<(), Problem> {
-        topics.try_for_each(|name| {
-            let topic = KafkaEntity { name: name.clone(), ..self.object.entity() };
-            self.check_name(
-                ResourceKind::TOPIC,
-                name,
-                self.context.index.has_created(&self.key.namespace, &topic),
-            )
-        })
-    }
-
-    /// A resource in the namespace of a secured cluster may name any topic. This check is for a name that the operator chooses
-    /// for it, because another namespace can read the topics that it owns.
-    pub(crate) fn check_no_tenant_has(&self, name: &str) -> Result<(), Problem> {
-        let topic = KafkaEntity { name: name.to_owned(), ..self.object.entity() };
-        let (index, home) = (&self.context.index, topic.cluster.namespace.as_str());
-        let security = index.cluster(&topic.cluster).and_then(|cluster| cluster.security);
-        let Some(security) = security.filter(|_| self.key.namespace == home) else { return Ok(()) };
-
-        let owner = index.owner(&index.topics, &topic);
-        let owner = owner.as_ref().map(|owner| owner.namespace.as_str());
-        tenant_of(name, home, owner, &prefixes(&security)).map_or(Ok(()), |tenant| {
-            Err(Problem::new(NOT_ALLOWED, format!("it belongs to namespace {tenant}; free that name")))
-        })
-    }
-
-    fn check_name(&self, kind: ResourceKind, name: &str, is_creator: bool) -> Result<(), Problem> {
-        let (cluster, namespace) = (self.object.entity().cluster, self.key.namespace.as_str());
-        let security = self.context.index.cluster(&cluster).and_then(|cluster| cluster.security);
-        let Some(security) = security.filter(|_| namespace != cluster.namespace) else {
-            return Ok(());
-        };
-        let (assigned, has_created) = (prefixes(&security), |_: &str| is_creator);
-        let scope = Scope { namespace, prefixes: &assigned, has_created: &has_created };
-        let Some(reason) = scope.refusal_of_name(kind, name, true) else { return Ok(()) };
-        Err(Problem::new(
-            NOT_ALLOWED,
-            format!("{reason}; the cluster assigns prefixes in spec.security.users"),
-        ))
-    }
-
-    /// Whether the resource asks for the deletion of its entity, and is entitled to it.
-    fn deletes(&self, entity: &KafkaEntity) -> bool {
-        let index = &self.context.index;
-        self.object.deletes_entity()
-            && !is_paused(self.object)
-            && self.check_scope(self.object.has_created(&self.status)).is_ok()
-            && index.owner(E::claims(index), entity).as_ref() == Some(&self.key)
-    }
-
-    /// Deletes the entity. If that fails, the resource remains until another attempt succeeds, unless its
-    /// namespace is being deleted.
-    async fn delete(&mut self, entity: &KafkaEntity) -> Result<(), ReconcileError> {
-        let deleted = match self.context.index.cluster(&entity.cluster) {
-            Some(cluster) => {
-                let monitor = match self.context.monitors.get(&entity.cluster, &cluster) {
-                    // The operator has no certificate for a secured cluster.
-                    Err(ClientError::Closed) if self.abandons_cleanup().await? => return Ok(()),
-                    monitor => monitor?,
-                };
-                if monitor.health() == Health::Unknown {
-                    return Err(ReconcileError::Postponed(FIRST_RESPONSE_WAIT));
-                }
-                let _permit = E::permits(&monitor).try_acquire().map_err(|_| ReconcileError::busy())?;
-                let is_foreign = match check_restore(&entity.cluster, &cluster, monitor.cluster().as_deref())
-                {
-                    Err(error) if monitor.health() == Health::Reachable => Err(error.to_string()),
-                    _ => monitor.if_reachable(self.object.is_foreign(&self.status, monitor.admin())).await,
-                };
-                match is_foreign {
-                    Ok(true) => return Ok(()),
-                    Ok(false) => monitor.if_reachable(E::delete(monitor.admin(), &entity.name)).await,
-                    Err(reason) => Err(reason),
-                }
-            }
-            None => Err(invalid_cluster(&entity.cluster)),
-        };
-        let Err(reason) = deleted else {
-            self.event("Deleted", format!("{} {} was deleted", E::NOUN, entity.name)).await;
-            self.controller.cleaned.lock().insert(self.key.clone());
-            E::after_deletion(self).await;
-            return Ok(());
-        };
-        if self.is_namespace_deleted().await? {
-            return Ok(());
-        }
-        let message = format!(
-            "the {noun} cannot be deleted: {reason}; to delete only the resource and keep the {noun}, set \
-             spec.deletionPolicy to Retain",
-            noun = E::NOUN
-        );
-        self.update_conditions(vec![is_false(READY, "DeletionBlocked", &message)]).await?;
-        Err(ReconcileError::Waiting(message))
-    }
-}
-
-/// The namespace other than `home` that owns the Topic of this name, or has its longest prefix.
-fn tenant_of<'a>(
-    topic: &str,
-    home: &str,
-    owner: Option<&'a str>,
-    prefixes: &[(&'a str, &str)],
-) -> Option<&'a str> {
-    let matching = || prefixes.iter().filter(|(_, prefix)| topic.starts_with(prefix));
-    let longest = matching().map(|(_, prefix)| prefix.len()).max();
-    let assigned = matching().filter(|(_, prefix)| Some(prefix.len()) == longest);
-    owner.into_iter().chain(assigned.map(|(namespace, _)| *namespace)).find(|namespace| *namespace != home)
-}
-
-/// Topics, groups and users do not change while their cluster is being migrated or restored, or while it may be.
-fn check_restore(
-    key: &ObjectKey,
-    cluster: &ClusterEntry,
-    seen: Option<&ClusterObservation>,
-) -> Result<(), ReconcileError> {
-    if cluster.is_migrating {
-        let message = format!("BrokerCluster {key} has not taken Kafka over yet; see its condition Migrated");
-        return Err(Problem::new(CLUSTER_NOT_READY, message).into());
-    }
-    match seen.and_then(|seen| seen.backup.as_ref()) {
-        Some(backup) if backup.restore.is_some() => {
-            let message =
-                format!("BrokerCluster {key} is being restored from a backup; see its condition Restored");
-            Err(Problem::new(CLUSTER_RESTORING, message).into())
-        }
-        None if cluster.has_object_storage => Err(ReconcileError::Postponed(BACKUP_WAIT)),
-        _ => Ok(()),
-    }
-}
-
-pub(crate) fn invalid_cluster(cluster: &ObjectKey) -> String {
-    format!("BrokerCluster {cluster} is invalid; its status contains the error")
-}
-
-/// The cluster, if resources of `namespace` may use it.
-fn accessible(
-    cluster: Option<ClusterEntry>,
-    key: &ObjectKey,
-    namespace: &str,
-) -> Result<ClusterEntry, Problem> {
-    let problem = |reason, message| Err(Problem::new(reason, format!("BrokerCluster {key} {message}")));
-    match cluster {
-        None => problem(
-            "ClusterNotFound",
-            "does not exist in the namespaces that the operator watches".to_owned(),
-        ),
-        Some(cluster) if !cluster.allows(key, namespace) => problem(
-            "NamespaceNotAllowed",
-            format!("does not allow namespace {namespace}; add it to the cluster's spec.allowedNamespaces"),
-        ),
-        Some(cluster) if cluster.is_deleted => problem("ClusterDeleting", "is being deleted".to_owned()),
-        Some(cluster) => Ok(cluster),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_resource_can_use_a_cluster_that_exists_allows_its_namespace_and_is_not_deleted() {
-        let key = ObjectKey::new("infra", "main");
-        let cluster = |is_deleted, allowed: &str| {
-            let allowed_namespaces = vec![allowed.to_owned()];
-            Some(ClusterEntry { is_deleted, allowed_namespaces, ..ClusterEntry::default() })
-        };
-        let reason = |cluster| accessible(cluster, &key, "shop").map_err(|problem| problem.reason).err();
-        assert_eq!(reason(None), Some("ClusterNotFound"));
-        assert_eq!(reason(cluster(false, "billing")), Some("NamespaceNotAllowed"));
-        assert_eq!(reason(cluster(true, "shop")), Some("ClusterDeleting"));
-        assert_eq!(reason(cluster(false, "shop")), None);
-    }
-
-    #[test]
-    fn nothing_changes_while_a_cluster_is_or_may_be_restored() {
-        use crate::kafka::backup::{BackupObservation, RestoreProgress};
-        let check = |has_object_storage, backup| {
-            let (quorum, replication) = Default::default();
-            let seen =
-                ClusterObservation { id: "id".into(), brokers: Vec::new(), quorum, replication, backup };
-            let cluster = ClusterEntry { has_object_storage, ..ClusterEntry::default() };
-            check_restore(&ObjectKey::new("shop", "main"), &cluster, Some(&seen))
-        };
-        let restoring = BackupObservation { restore: Some(RestoreProgress::default()), ..Default::default() };
-        assert_eq!(check(true, Some(restoring)).unwrap_err().problem().unwrap().reason, CLUSTER_RESTORING);
-        assert!(matches!(check(true, None), Err(ReconcileError::Postponed(_))));
-        assert!(check(true, Some(BackupObservation::default())).is_ok() && check(false, None).is_ok());
-    }
-
-    #[test]
-    fn a_topic_belongs_to_the_tenant_that_claims_it_or_has_its_prefix() {
-        let prefixes = [("shop", "dlq.shop"), ("kafka", "dlq.shop-audit")];
-        let tenant = |topic, owner| tenant_of(topic, "kafka", owner, &prefixes);
-        assert_eq!(tenant("dlq.payments", Some("bank")), Some("bank"));
-        assert_eq!(tenant("dlq.shopping", None), Some("shop"));
-        assert_eq!(tenant("dlq.shopping", Some("kafka")), Some("shop"));
-        assert_eq!(tenant("dlq.payments", None), None);
-        assert_eq!(tenant("dlq.payments", Some("kafka")), None);
-        assert_eq!(tenant("dlq.shop-audit", None), None);
     }
 }

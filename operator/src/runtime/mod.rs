@@ -1,5 +1,6 @@
 //! What the controllers run on: the controller loop, the state that they share, leader election and metrics.
 
+pub(crate) mod cluster_access;
 pub(crate) mod context;
 pub(crate) mod controller;
 pub(crate) mod creators;

@@ -36,10 +36,10 @@ use crate::model::names::is_of_cluster;
 use crate::model::problem::Problem;
 use crate::model::resource::{FIELD_MANAGER, MANAGED_BY, ManagedResource, ObjectKey, is_deleted};
 use crate::model::scope::{Scope, prefixes};
+use crate::runtime::cluster_access::invalid_cluster;
 use crate::runtime::context::Context;
 use crate::runtime::controller::{Controller, RESYNC_PERIOD, Reconciler};
 use crate::runtime::deletion::Kept;
-use crate::runtime::entity::invalid_cluster;
 use crate::runtime::index::{Claim, ClusterEntry, KafkaEntity, ReconcileQueue};
 
 /// How long after the start Users wait silently for the first reconcile of their cluster.
