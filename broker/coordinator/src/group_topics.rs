@@ -79,8 +79,6 @@ pub(crate) struct Changes {
     deletions: BTreeSet<String>,
     /// The topics in which a first commit was below its mark.
     pub(crate) read_histories: BTreeSet<String>,
-    /// The topics in which a reset has skipped records.
-    pub(crate) skips: BTreeSet<String>,
 }
 
 impl StoredTopics {
@@ -361,9 +359,6 @@ impl Shard {
             value.initial_partitions = topic.partition_count();
             value.marks.clear();
             value.reads_history = false;
-        }
-        if changes.skips.contains(name) {
-            value.marks.retain(|mark| !mark.was_empty);
         }
         value.reads_history |= changes.read_histories.contains(name);
         self.update_marks(id, name, is_subscribed, &mut value);

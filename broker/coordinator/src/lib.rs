@@ -54,7 +54,7 @@ pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
 pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;
 pub use self::group_topics::GroupTopicRecord;
-pub use self::marks::{MarkTime, skips_records};
+pub use self::marks::MarkTime;
 pub use self::offsets::Commit;
 pub use self::outcome::{GroupEvent, Outcome, Reply, Token, append_error};
 pub use self::positions::{Position, TopicPositions};

@@ -21,13 +21,6 @@ pub enum MarkTime {
     AfterStart,
 }
 
-/// Whether a reset between these offsets ends the protection of the topic's empty partitions. Kafka's tools reset only the
-/// partitions with a commit, and expect `auto.offset.reset` to skip the others. Skipping one bad record says nothing about them.
-#[must_use]
-pub fn skips_records(from: i64, to: i64) -> bool {
-    to.saturating_sub(from) > 1
-}
-
 fn find(marks: &[PartitionMark], index: i32) -> Option<&PartitionMark> {
     marks.binary_search_by_key(&index, |mark| mark.partition).ok().map(|at| &marks[at])
 }
@@ -117,30 +110,21 @@ pub(crate) fn lasting_marks(marks: &[PartitionMark]) -> Vec<PartitionMark> {
 }
 
 impl Shard {
-    /// Compares a commit with the previous one, or with the mark of its partition. Call it before the record is replayed.
-    pub(crate) fn notice_commit(&mut self, record: &GroupRecord) {
+    /// Compares the first commit in a partition with its mark. Call it before the record is replayed.
+    pub(crate) fn notice_first_commit(&mut self, record: &GroupRecord) {
         let GroupRecord::OffsetCommit(key, Some(commit)) = record else { return };
-        let stored = self.stored_topics.named(&key.group, &key.topic);
-        let Some(stored) = stored.filter(|stored| !stored.marks.is_empty()) else { return };
-        let previous =
-            self.committed.offset(&key.group, &key.topic, key.partition).map(|previous| previous.offset);
-        let mark = find(&stored.marks, key.partition).filter(|_| previous.is_none());
+        let Some(stored) = self.stored_topics.named(&key.group, &key.topic) else { return };
+        let Some(mark) = find(&stored.marks, key.partition) else { return };
+        if self.committed.offset(&key.group, &key.topic, key.partition).is_some() {
+            return;
+        }
 
         // An administrator's reset says nothing about the `auto.offset.reset` of the members.
         let has_members = self.groups().get(&key.group).is_some_and(|group| !group.is_empty());
-        let reads_history = has_members
-            && mark.is_some_and(|mark| {
-                !mark.is_late && !mark.was_empty && (0..mark.offset).contains(&commit.offset)
-            });
-        let from = previous.or(mark.map(|mark| mark.offset));
-        // Kafka's tools send neither an epoch, as a consumer with `assign()` does, nor metadata, as the operator does.
-        let is_of_tool = !has_members && commit.leader_epoch < 0 && commit.metadata.is_empty();
-        let is_skip = is_of_tool && from.is_some_and(|from| skips_records(from, commit.offset));
-        if mark.is_some() || is_skip {
-            let changes = self.stored_topics.changes_of(&key.group);
-            changes.read_histories.extend(reads_history.then(|| key.topic.clone()));
-            changes.skips.extend(is_skip.then(|| key.topic.clone()));
-        }
+        let reads_history =
+            has_members && !mark.is_late && !mark.was_empty && (0..mark.offset).contains(&commit.offset);
+        let changes = self.stored_topics.changes_of(&key.group);
+        changes.read_histories.extend(reads_history.then(|| key.topic.clone()));
     }
 
     /// Brings the marks in line with the commits.

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
 use millrace_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitResponse, OffsetCommitResponsePartition,
@@ -23,6 +24,7 @@ use crate::group_topics::listed_topics;
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
 use crate::shard::{Now, Shard};
+use crate::start::Start;
 
 /// The protocol's value for "no committed offset".
 const NO_OFFSET: i64 = -1;
@@ -203,6 +205,31 @@ impl Shard {
             }
         }
         response
+    }
+
+    /// Adds the partitions that a group without members reads from their start because they were empty, with the offsets that a
+    /// Java consumer would have committed there. Kafka's tools reset only what a request for all offsets returns, so
+    /// `--to-latest --all-topics` would otherwise leave their records to the group.
+    pub fn add_empty_partitions(&self, image: &ClusterImage, response: &mut OffsetFetchResponseGroup) {
+        let id = &response.group_id;
+        if !self.groups().get(id).is_some_and(AnyGroup::is_empty) {
+            return;
+        }
+
+        for topic in &mut response.topics {
+            let Some(positions) = self.positions_in(image, id, &topic.name) else { continue };
+            for mark in positions.stored.iter().flat_map(|stored| &stored.marks) {
+                let index = mark.partition;
+                if let Start::WasEmpty(committed_offset) = positions.start(index)
+                    && self.committed.offset(id, &topic.name, index).is_none()
+                    && !self.committed.pending.contains(id, &topic.name, index)
+                {
+                    let partition = fetched_partition(index, None);
+                    topic.partitions.push(OffsetFetchResponsePartitions { committed_offset, ..partition });
+                }
+            }
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
+        }
     }
 
     pub(crate) fn delete_offsets(

@@ -253,7 +253,7 @@ impl Shard {
     /// Applies a record: all records while loading, later those that `handle` and `tick` returned.
     pub fn replay(&mut self, record: &GroupRecord) {
         if self.is_loaded {
-            self.notice_commit(record);
+            self.notice_first_commit(record);
         }
         self.deleted_share_groups.remember(record, &self.committed);
         self.committed.replay(record);
@@ -279,7 +279,7 @@ impl Shard {
         if self.is_loaded
             && let GroupRecord::OffsetCommit(key, Some(_)) = record
         {
-            self.notice_commit(record);
+            self.notice_first_commit(record);
             self.ensure_group(&key.group);
         }
     }

@@ -36,7 +36,7 @@ const NULL_WHERE_ABSENT: [(&str, VersionRange); 4] = [
 ];
 
 /// Tagged fields that the crate ignores in versions without them. Here they are an error, as in Kafka.
-const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 18] = [
+const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 19] = [
     ("BeginQuorumEpochResponse", "node_endpoints"),
     ("BrokerHeartbeatRequest", "offline_log_dirs"),
     ("BrokerHeartbeatRequest", "cordoned_log_dirs"),
@@ -50,6 +50,7 @@ const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 18] = [
     ("OffsetFetchRequest", "include_group_topics"),
     ("OffsetFetchRequest", "include_verdicts"),
     ("OffsetFetchRequest", "include_charts"),
+    ("OffsetFetchRequest", "only_commits"),
     ("OffsetFetchResponse", "group_topics"),
     ("OffsetFetchResponse", "verdicts"),
     ("ProduceResponse", "current_leader"),

@@ -114,8 +114,8 @@ def test_the_exit_status_says_whether_groups_and_queues_have_caught_up(single):
     single.run("groups wait awaiting awaiting-queue --topic awaited-a --timeout 1m")
 
 
-def stop_with_one_commit(commands, start, processed, name):
-    """A group that found three empty partitions, has committed in the first, and has 100 unread records in each."""
+def stop_with_one_commit(commands, start, processed, name, lag):
+    """A group that found three empty partitions, and is `lag` records behind its commit in the first. The others have 100."""
     commands.run(f"topics create {name} --partitions 3")
     member = start("subscribe", name, name, processed, 0)
     wait_for_members(commands, name, 1)
@@ -124,8 +124,8 @@ def stop_with_one_commit(commands, start, processed, name):
     commands.run(f"groups wait {name}")
     assert member.terminate() == 0
     assert commits(commands, name)[1:] == [None, None]
-    for partition in range(3):
-        commands.run(f"produce {name} --partition {partition}", "unread\n" * 100)
+    for partition, count in enumerate([lag, 100, 100]):
+        commands.run(f"produce {name} --partition {partition}", "unread\n" * count)
     processed.write_text("")
 
 
@@ -142,24 +142,35 @@ def read_again(commands, start, processed, name):
     return [value for value in values(processed) if not value.startswith("end")]
 
 
-@pytest.mark.parametrize("tool", ["millrace", "java"])
-def test_a_reset_to_the_end_also_skips_the_partitions_without_a_commit(single, start, processed, tool):
-    name = f"skipping-{tool}"
-    stop_with_one_commit(single, start, processed, name)
-    options = f"--group {name} --reset-offsets --to-latest --all-topics --execute"
+def reset_with_kafka_tool(commands, tool, group, options):
+    options = f"--group {group} --reset-offsets --execute {options}"
     if tool == "java":
         require("kafka-libs")
         command = ["java", "-cp", f"{CACHE}/kafka-libs/*", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"]
-        subprocess.run([*command, *options.split(), *single.options], check=True, timeout=120)
+        subprocess.run([*command, *options.split(), *commands.options], check=True, timeout=120)
     else:
-        single.run(f"kafka-consumer-groups {options}")
+        commands.run(f"kafka-consumer-groups {options}")
+
+
+@pytest.mark.parametrize(("tool", "lag"), [("millrace", 100), ("java", 100), ("java", 0)])
+def test_a_reset_to_the_end_also_skips_the_partitions_without_a_commit(single, start, processed, tool, lag):
+    name = f"skipping-{tool}-{lag}"
+    stop_with_one_commit(single, start, processed, name, lag)
+    reset_with_kafka_tool(single, tool, name, "--to-latest --all-topics")
     assert read_again(single, start, processed, name) == []
 
 
-def test_a_reset_of_one_partition_skips_nothing_in_the_others(single, start, processed):
-    stop_with_one_commit(single, start, processed, "partly")
-    single.run("groups reset partly --topic partly:0 --to latest --yes")
-    assert read_again(single, start, processed, "partly") == ["unread"] * 200
+@pytest.mark.parametrize("tool", ["groups", "millrace", "java"])
+def test_a_reset_of_one_partition_skips_nothing_in_the_others(single, start, processed, tool):
+    name = f"partly-{tool}"
+    stop_with_one_commit(single, start, processed, name, 100)
+    if tool == "groups":
+        single.run(f"groups reset {name} --topic {name}:0 --to latest --yes")
+    else:
+        for target in ["--shift-by 10", "--to-latest"]:
+            reset_with_kafka_tool(single, tool, name, f"--topic {name}:0 {target}")
+    assert commits(single, name)[1:] == [None, None]
+    assert read_again(single, start, processed, name) == ["unread"] * 200
 
 
 def test_a_shift_replays_nothing_in_a_partition_that_the_group_never_read(single, start, processed):

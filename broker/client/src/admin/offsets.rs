@@ -259,6 +259,7 @@ impl Admin {
         };
         let build_request = |groups: &[(String, ())], _| OffsetFetchRequest {
             groups: groups.iter().map(all_offsets_of).collect(),
+            only_commits: true,
             ..Default::default()
         };
         let read = |_, response: OffsetFetchResponse| {
@@ -388,7 +389,8 @@ fn offset_fetch_request(
     };
     let topics = topics.map(|topics| topics.into_iter().map(topic).collect());
     let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics, ..Default::default() };
-    OffsetFetchRequest { groups: vec![group], require_stable, ..Default::default() }
+    let only_commits = partitions.is_none();
+    OffsetFetchRequest { groups: vec![group], require_stable, only_commits, ..Default::default() }
 }
 
 /// The only group in a response, converted from the old format if necessary.

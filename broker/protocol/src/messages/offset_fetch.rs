@@ -23,6 +23,9 @@ pub struct OffsetFetchRequest {
     /// Whether the verdicts have their charts.
     #[field(versions = "8+", tag = 10002)]
     pub include_charts: bool,
+    /// Whether a request for all offsets leaves out the partitions that a stopped group found empty, and has no commit in.
+    #[field(versions = "8+", tag = 10003)]
+    pub only_commits: bool,
 }
 
 impl OffsetFetchRequest {

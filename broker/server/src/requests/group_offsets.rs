@@ -208,11 +208,12 @@ pub(super) async fn offset_fetch(
 ) -> OffsetFetchResponse {
     context.session.state.rejoin.on_offsets();
     let Service { groups, metadata, .. } = service;
+    let options = FetchOptions { require_stable: request.require_stable, only_commits: request.only_commits };
     let mut response = OffsetFetchResponse::default();
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut described = HashSet::new();
         for group in distinct(request.groups) {
-            let mut fetched = fetch_group(groups, metadata, context, &group, request.require_stable).await;
+            let mut fetched = fetch_group(groups, metadata, context, &group, options).await;
             if request.include_group_topics
                 && fetched.error_code.is_ok()
                 && described.insert(group.group_id.clone())
@@ -248,7 +249,7 @@ pub(super) async fn offset_fetch(
     let group =
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
     let group = distinct(vec![group]).pop().unwrap_or_default();
-    let mut fetched = fetch_group(groups, metadata, context, &group, request.require_stable).await;
+    let mut fetched = fetch_group(groups, metadata, context, &group, options).await;
     // aiokafka reads only the errors of partitions. Without them, it finds no commit and resets its position.
     let must_retry =
         matches!(fetched.error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR);
@@ -277,13 +278,20 @@ async fn group_topics(groups: &Groups, access: &Access, id: String) -> Result<Gr
     Ok(GroupTopics { group_id: id, topics })
 }
 
+/// The fields of an [`OffsetFetchRequest`] that apply to each of its groups.
+#[derive(Debug, Clone, Copy)]
+struct FetchOptions {
+    require_stable: bool,
+    only_commits: bool,
+}
+
 /// Topics that the client may not describe get an error if it has named them, and are omitted otherwise.
 async fn fetch_group(
     groups: &Arc<Groups>,
     metadata: &MetadataView,
     context: &RequestContext,
     group: &OffsetFetchRequestGroup,
-    require_stable: bool,
+    FetchOptions { require_stable, only_commits }: FetchOptions,
 ) -> OffsetFetchResponseGroup {
     let response = |error_code, topics| OffsetFetchResponseGroup {
         group_id: group.group_id.clone(),
@@ -319,6 +327,9 @@ async fn fetch_group(
     let read = |shard: &Shard| {
         let mut fetched =
             if require_stable { shard.fetch_stable_offsets(&request) } else { shard.fetch_offsets(&request) };
+        if request.topics.is_none() && !only_commits {
+            shard.add_empty_partitions(&image, &mut fetched);
+        }
         if has_ids {
             for topic in &mut fetched.topics {
                 topic.topic_id = topic_id(&image, &topic.name);
@@ -334,7 +345,6 @@ async fn fetch_group(
             let is_deleted = has_ids && topic.topic_id.is_zero();
             !is_deleted && access.allows(Operation::DESCRIBE, Resource::topic(&topic.name))
         });
-        // A request for all offsets gets only real commits.
         if group.topics.is_some() {
             groups
                 .protect_new_topics(

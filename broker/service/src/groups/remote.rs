@@ -59,7 +59,7 @@ async fn committed_offsets(connection: &Connection, listed: &[ListedGroup]) -> a
         topics: None,
         ..Default::default()
     });
-    let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
+    let request = OffsetFetchRequest { groups: groups.collect(), only_commits: true, ..Default::default() };
     let groups = connection.send(request).await?.groups.into_iter().map(|group| {
         let mut commits = Vec::new();
         for topic in group.topics {

@@ -7,9 +7,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use millrace_client::search::unix_time_ms;
 use millrace_client::{IsolationLevel, LagCache, TopicPartition, units};
-use millrace_coordinator::skips_records;
 use millrace_protocol::groups::GroupKind;
-use millrace_protocol::messages::group_topics::GroupTopic;
 use serde::Serialize;
 
 use super::stopped::Consumers;
@@ -169,12 +167,6 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         targets = tails.into_iter().map(|(partition, tail)| (partition, tail.start)).collect();
     }
     check_clamped(session, &args, &origins, &targets, screen).await?;
-    let endangered = endangered_starts(&topics, &committed, &targets);
-    if !endangered.is_empty() {
-        let starts = Position::Earliest.offsets(session, &endangered).await?;
-        require_all(session, &endangered, &starts)?;
-        targets.extend(starts);
-    }
 
     let changes = offset_changes(&committed, &targets);
     if !screen.is_json() {
@@ -318,20 +310,6 @@ async fn check_clamped(
         screen.warn(format!("{problem}, so the reset uses {target}{others}"));
     }
     Ok(())
-}
-
-/// The other partitions that the group reads from their first record, in the topics where the reset skips records. The coordinator
-/// would leave them to `auto.offset.reset`, so they get a commit at their start.
-fn endangered_starts(topics: &[GroupTopic], committed: &Offsets, targets: &Offsets) -> Vec<TopicPartition> {
-    let has_skip = |topic: &&GroupTopic| {
-        targets.iter().any(|(partition, to)| {
-            *partition.topic == *topic.name
-                && skips_records(committed.get(partition).copied().unwrap_or(0), *to)
-        })
-    };
-    let from_start =
-        topics.iter().filter(|topic| !topic.is_listed).filter(has_skip).flat_map(read_from_start);
-    from_start.filter(|partition| !targets.contains_key(partition)).collect()
 }
 
 fn offset_changes(committed: &Offsets, targets: &Offsets) -> Vec<OffsetChange> {

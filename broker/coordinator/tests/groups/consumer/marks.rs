@@ -3,6 +3,7 @@
 use millrace_coordinator::{Commit, MarkTime, Start, TopicPositions};
 use millrace_monitoring::groups::{History, judge};
 use millrace_protocol::groups::{GroupVerdict, Verdict};
+use millrace_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
 
 use super::*;
 
@@ -213,23 +214,14 @@ fn each_start_has_its_reason() {
         })]);
     }
     fn reset(shard: &mut TestShard, offset: i64) {
-        commit_without_members(shard, offset, -1, "");
-    }
-    fn commit_without_members(shard: &mut TestShard, offset: i64, leader_epoch: i32, metadata: &str) {
         leave(shard);
-        let mut commit = crate::support::commit("g", "", -1, &[("t", 0, offset)]);
-        let topic = &mut commit.request.topics[0];
-        topic.topic_id = topic_id('t');
-        topic.partitions[0].committed_leader_epoch = leader_epoch;
-        topic.partitions[0].committed_metadata = Some(metadata.into());
-        assert_eq!(shard.commit_request(Commit { api_version: 9, ..commit }), [ErrorCode::NONE]);
-        update(shard);
+        commit(shard, "", -1, offset);
     }
     type Change = fn(&mut TestShard);
     use Start::{Added, Listed, NewTopic, OffsetReset, WasEmpty};
 
     // The group has a commit at 55 in partition 0. Partition 1 had records, 3 was empty, and 4 is added.
-    let rows: [(&str, Change, _); 10] = [
+    let rows: [(&str, Change, _); 7] = [
         ("running", |_| {}, [OffsetReset, WasEmpty(0), Added]),
         ("stopped", leave, [OffsetReset, WasEmpty(0), Added]),
         ("listed", list, [Listed, Listed, Added]),
@@ -243,18 +235,7 @@ fn each_start_has_its_reason() {
             [OffsetReset; 3],
         ),
         ("reset backwards", |shard| reset(shard, 0), [OffsetReset, WasEmpty(0), Added]),
-        ("reset by one record", |shard| reset(shard, 56), [OffsetReset, WasEmpty(0), Added]),
-        ("reset to the end", |shard| reset(shard, 155), [OffsetReset, OffsetReset, Added]),
-        (
-            "consumer with assign()",
-            |shard| commit_without_members(shard, 155, 3, ""),
-            [OffsetReset, WasEmpty(0), Added],
-        ),
-        (
-            "reset by the operator",
-            |shard| commit_without_members(shard, 155, -1, "millrace offset reset 1"),
-            [OffsetReset, WasEmpty(0), Added],
-        ),
+        ("reset to the end", |shard| reset(shard, 155), [OffsetReset, WasEmpty(0), Added]),
     ];
     for (case, change, expected) in rows {
         let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
@@ -273,6 +254,29 @@ fn each_start_has_its_reason() {
     commit(&mut shard, "", -1, 100);
     assert_eq!(positions(&shard).start(1), NewTopic, "an awaited topic, also after a reset");
     assert_eq!([NewTopic, WasEmpty(7), Added].map(Start::first_log_start), [Some(0), Some(7), None]);
+}
+
+// Unlike in Kafka: The offsets of a stopped group include partitions without a commit. Assumption: A tool that resets all of
+// them also means the partitions that the group would otherwise read from their start.
+#[test]
+fn all_offsets_of_a_stopped_group_include_the_partitions_that_were_empty() {
+    let all_offsets = |shard: &TestShard| {
+        let request = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
+        let mut response = shard.inner.fetch_offsets(&request);
+        shard.inner.add_empty_partitions(&shard.image, &mut response);
+        let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        Vec::from_iter(partitions.map(|partition| (partition.partition_index, partition.committed_offset)))
+    };
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    commit(&mut shard, "a", epoch, 55);
+    shard.set_partitions('t', 5);
+    assert_eq!(all_offsets(&shard), [(0, 55)], "a running member may have started after the mark");
+
+    leave(&mut shard);
+    assert_eq!(all_offsets(&shard), [(0, 55), (3, 0)]);
+    commit_in(&mut shard, "", -1, 3, 100);
+    assert_eq!(all_offsets(&shard), [(0, 55), (3, 100)]);
+    assert_eq!(positions(&shard).describe().from_start, [4]);
 }
 
 #[test]
