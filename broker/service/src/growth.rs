@@ -83,6 +83,7 @@ impl Service {
         let readers = self.endangered(access, &image, topic, all.readers).await?;
         Ok(DescribeGrowthResponse {
             has_keys: true,
+            is_emptied: content == Content::Expired && !request.assume_keys,
             is_compacted: content == Content::Compacted,
             readers,
             ..all

@@ -1,6 +1,6 @@
 //! Topics start wide, and one with keys grows only if its Topic allows that.
 
-use millrace_client::GrowthError;
+use millrace_client::{GrowthError, TopicPartition};
 use millrace_tests::Millrace;
 
 use super::apply::row;
@@ -45,7 +45,7 @@ pub(crate) fn a_topic_with_keys_grows_only_if_that_is_allowed(cluster: &Fixture)
 }
 
 #[test]
-fn only_a_person_waives_a_join_and_nobody_a_compacted_topic() {
+fn only_the_waiver_of_spec_partitions_covers_a_join_and_none_a_compacted_topic() {
     let broker = Millrace::start(&[]);
     let cluster = Fixture::new(&broker.address.to_string());
     let refusal_of_autoscaling = |spec: &str, is_of_tenant| {
@@ -84,6 +84,17 @@ fn only_a_person_waives_a_join_and_nobody_a_compacted_topic() {
     cluster.set_config("table", "cleanup.policy", "compact,delete");
     let compacted = apply(&cluster, "table", "partitions: 4, allowReordering: true");
     assert!(cluster.partitions("table") == 2 && compacted.contains("Compacted"), "{compacted}");
+
+    cluster.create("emptied", 1);
+    cluster.produce("emptied", 0, 1);
+    let mut deleted =
+        cluster.wait(cluster.admin.delete_records(vec![(TopicPartition::new("emptied", 0), 1)])).unwrap();
+    assert_eq!(deleted.remove(0).1.unwrap(), 1);
+    let unknown = apply(&cluster, "emptied", "partitions: 2");
+    assert!(cluster.partitions("emptied") == 1 && unknown.contains("KeysUnknown"), "{unknown}");
+    cluster.produce("emptied", 0, 1);
+    apply(&cluster, "emptied", "partitions: 2");
+    assert_eq!(cluster.partitions("emptied"), 2);
 
     cluster.create("empty", 1);
     let marked = apply(

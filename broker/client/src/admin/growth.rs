@@ -77,6 +77,8 @@ pub enum RefusalReason {
     CoPartitioned,
     /// The records of a moved key could be read out of order.
     HasKeys,
+    /// All records are deleted, so only the next one tells whether the topic has keys.
+    KeysUnknown,
 }
 
 impl RefusalReason {
@@ -88,6 +90,7 @@ impl RefusalReason {
             Self::KafkaStreams => "KafkaStreams",
             Self::CoPartitioned => "CoPartitioned",
             Self::HasKeys => "HasKeys",
+            Self::KeysUnknown => "KeysUnknown",
         }
     }
 
@@ -107,6 +110,9 @@ impl RefusalReason {
                 "if the order matters, first stop the producers and wait until each group has caught up (`millrace groups wait \
                  GROUP`); then {waive}, and start the producers again"
             ),
+            Self::KeysUnknown => format!(
+                "try again after its next record; or stop the producers if they send keys, and {waive}"
+            ),
         }
     }
 }
@@ -115,7 +121,7 @@ impl Waiver {
     const fn covers(self, reason: RefusalReason) -> bool {
         matches!(
             (self, reason),
-            (Self::Order | Self::OrderAndJoins, RefusalReason::HasKeys)
+            (Self::Order | Self::OrderAndJoins, RefusalReason::HasKeys | RefusalReason::KeysUnknown)
                 | (Self::OrderAndJoins, RefusalReason::CoPartitioned)
         )
     }
@@ -154,14 +160,22 @@ fn risk(topic: &DescribeGrowthResponse, growth: &Growth) -> Option<Refusal> {
                        version, and cannot tell";
         (RefusalReason::CoPartitioned, message.to_owned())
     } else {
-        let message = "the topic has keys, or may have had some; keys move to other partitions, so their records can be read \
-                       out of order";
+        let (reason, keys) = if topic.is_emptied {
+            (RefusalReason::KeysUnknown, "all records of the topic are deleted, and they may have had keys")
+        } else {
+            (RefusalReason::HasKeys, "the topic has keys")
+        };
         let unchecked = if topic.has_all_readers {
             ""
         } else {
             "; these brokers cannot tell whether a group joins the topic or uses Kafka Streams"
         };
-        (RefusalReason::HasKeys, format!("{message}{unchecked}"))
+        (
+            reason,
+            format!(
+                "{keys}; keys move to other partitions, so their records can be read out of order{unchecked}"
+            ),
+        )
     };
     Some(Refusal { reason, message })
 }
@@ -234,6 +248,7 @@ impl Admin {
             // The records that retention has deleted may have had keys.
             return Ok(DescribeGrowthResponse {
                 has_keys: was_written || growth.assume_keys,
+                is_emptied: was_written && !growth.assume_keys,
                 ..Default::default()
             });
         }
@@ -306,6 +321,7 @@ mod tests {
     fn each_waiver_covers_only_its_risks() {
         assert_eq!(refusals(|topic, _| topic.has_keys = false), [""; 3]);
         assert_eq!(refusals(|_, _| {}), ["HasKeys", "", ""]);
+        assert_eq!(refusals(|topic, _| topic.is_emptied = true), ["KeysUnknown", "", ""]);
         assert_eq!(refusals(|topic, _| topic.has_all_readers = false), ["HasKeys", "CoPartitioned", ""]);
         assert_eq!(
             refusals(|_, reader| reader.other_topics.push("payments".into())),

@@ -19,6 +19,8 @@ pub struct DescribeGrowthResponse {
     pub error_code: ErrorCode,
     /// Whether the newest records have keys, or retention has deleted all records. If not, the following fields are empty.
     pub has_keys: bool,
+    /// Whether `has_keys` is a guess, because all records are deleted.
+    pub is_emptied: bool,
     /// Whether the topic is compacted and has records.
     pub is_compacted: bool,
     /// The groups that a growth may break, sorted. Names that the client may not describe are empty.

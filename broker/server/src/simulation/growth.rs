@@ -161,13 +161,14 @@ fn retention_bytes_limits_the_added_partitions_at_once() {
 }
 
 #[test]
-fn a_topic_that_retention_has_emptied_still_counts_as_keyed() {
+fn a_topic_that_retention_has_emptied_needs_the_waiver_or_another_record() {
     on_brokers(1, async |node| {
         node.create("refunds", 1, &["retention.ms=1", "cleanup.policy=compact,delete"]).await;
         node.write(("refunds", 0), Some("key")).await;
         sleep(seconds(120)).await;
         assert_eq!(node.first_offset("refunds", 0).await, 1);
-        assert_eq!(node.reason("refunds", Waiver::None).await, Some(RefusalReason::HasKeys));
+        assert_eq!(node.reason("refunds", Waiver::None).await, Some(RefusalReason::KeysUnknown));
+        assert_eq!(node.reason("refunds", Waiver::Order).await, None);
     });
 }
 

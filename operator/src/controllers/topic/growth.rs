@@ -91,7 +91,8 @@ impl EntityReconciler<'_, Topic> {
         Ok(growth)
     }
 
-    /// Why autoscaling may not grow the topic, whatever the load. While the brokers cannot tell, their last answer holds.
+    /// Why autoscaling may not grow the topic, whatever the load. While the brokers cannot tell, as for a topic that
+    /// retention has emptied, their last answer holds.
     async fn refusal(&self, monitor: &ClusterMonitor, topic: &ValidatedTopic) -> Option<Problem> {
         let (checked_at, generation) = (Instant::now(), self.generation());
         let last = self.controller.scaling.lock().get(&self.key).and_then(|demand| demand.permission.clone());
@@ -102,8 +103,10 @@ impl EntityReconciler<'_, Topic> {
 
         let refusal = match timeout(CHECK_TIMEOUT, monitor.admin().check_growth(&topic.growth_to(0))).await {
             Ok(Ok(_)) => None,
-            Ok(Err(GrowthError::Refused(refusal))) => Some(explain(&refusal)),
-            Ok(Err(GrowthError::Client(_))) | Err(_) => last.and_then(|last| last.refusal),
+            Ok(Err(GrowthError::Refused(refusal))) if refusal.reason != RefusalReason::KeysUnknown => {
+                Some(explain(&refusal))
+            }
+            Ok(Err(_)) | Err(_) => last.and_then(|last| last.refusal),
         };
         // A load from before a refusal is no reason to grow after it.
         let mut demands = self.controller.scaling.lock();
@@ -188,7 +191,9 @@ async fn allowed(
 fn explain(refusal: &Refusal) -> Problem {
     let by_hand = refusal.reason.advice("raise partitions and set allowReordering: true");
     let waiver = match refusal.reason {
-        RefusalReason::HasKeys => "Set autoscaling.allowReordering: true, or remove autoscaling",
+        RefusalReason::HasKeys | RefusalReason::KeysUnknown => {
+            "Set autoscaling.allowReordering: true, or remove autoscaling"
+        }
         _ => "Remove autoscaling",
     };
     let message = format!(
