@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use millrace_client::{CommittedOffset, TopicPartition};
 use millrace_tests::{Millrace, Process, paths, until};
 
 use super::fixture::{Fixture, Output, binary, group, output, program, topic};
@@ -327,6 +328,29 @@ pub(crate) fn offsets_are_reset_once(cluster: &Fixture) {
     cluster.write(&group("movers", "offsetReset: {id: once-more, to: {shiftBy: -3}}"));
     cluster.apply(&["--reset-offsets"]);
     assert_eq!(cluster.committed("movers", "moved"), [2]);
+}
+
+#[test]
+fn a_reset_waits_for_a_consumer_with_assign() {
+    let broker = Millrace::start(&[]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    cluster.create("assigned", 1);
+    cluster.produce("assigned", 0, 10);
+    let consumer = Fixture::new(&cluster.servers);
+    let commit = CommittedOffset { leader_epoch: Some(0), ..CommittedOffset::at(8) };
+    let offsets = vec![(TopicPartition::new("assigned", 0), commit)];
+    consumer.wait(consumer.admin.alter_group_offsets("assigners", offsets)).unwrap().remove(0).1.unwrap();
+
+    cluster.write(&group("assigners", "offsetReset: {id: again, to: {position: Earliest}}"));
+    let waiting = cluster.apply(&["--reset-offsets"]);
+    assert!(row(&waiting, "assigners").contains("commit without being members"), "{}", waiting.out);
+    assert_eq!(cluster.committed("assigners", "assigned"), [8]);
+
+    drop(consumer);
+    until("the offsets are reset", || {
+        cluster.apply(&["--reset-offsets"]);
+        (cluster.committed("assigners", "assigned") == [0]).then_some(())
+    });
 }
 
 pub(crate) fn offsets_are_reset_to_all_targets(cluster: &Fixture) {

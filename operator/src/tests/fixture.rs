@@ -15,6 +15,8 @@ use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_tests::{paths, records, until};
 use tokio::runtime::Runtime;
 
+use crate::controllers::consumer_group::reset;
+
 /// How long a broker may take to learn of a new topic.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -165,9 +167,13 @@ impl Fixture {
         }
     }
 
+    /// Commits like an earlier reset. Otherwise this client would count as a consumer with `assign()`.
     pub(crate) fn commit(&self, group: &str, topic: &str, partition: i32, offset: i64) {
         let partition = TopicPartition::new(topic, partition);
-        let offsets = vec![(partition, CommittedOffset::at(offset))];
+        let offsets = vec![(
+            partition,
+            CommittedOffset { metadata: reset::metadata("of the test"), ..CommittedOffset::at(offset) },
+        )];
         self.wait(self.admin.alter_group_offsets(group, offsets)).unwrap().remove(0).1.unwrap();
     }
 

@@ -33,7 +33,7 @@ pub(crate) enum ResetState {
     Committed(usize),
     /// It is unknown whether the offsets were committed.
     Interrupted,
-    /// The group has this number of members, which could overwrite the offsets.
+    /// This number of consumers could overwrite the offsets: the members, or else the [`committers`].
     WaitingForMembers(i32),
     /// A partition cannot be observed because of this error.
     WaitingForPartitions(String),
@@ -68,19 +68,26 @@ pub(crate) fn state(
     if started.is_none() && unmet_offset(reset, group).is_some() {
         return ResetState::NothingToReset;
     }
-    if started.is_none() && group.members > 0 {
-        return ResetState::WaitingForMembers(group.members);
+    let consumers = if group.members > 0 { group.members } else { committers(reset, group).len() as i32 };
+    if started.is_none() && consumers > 0 {
+        return ResetState::WaitingForMembers(consumers);
     }
     if let Some((_, error)) = group.errors.iter().find(|(topic, _)| reset.includes(topic)) {
         return ResetState::WaitingForPartitions(error.to_string());
     }
-    if started.is_some_and(|started| group.members > 0 || started.committed != checksum(reset, group)) {
+    if started.is_some_and(|started| consumers > 0 || started.committed != checksum(reset, group)) {
         return ResetState::Interrupted;
     }
     if partitions.is_empty() || unmet_offset(reset, group).is_some() {
         return ResetState::NothingToReset;
     }
     ResetState::Ready(partitions.into_iter().map(|(partition, _)| partition.clone()).collect())
+}
+
+/// The clients that commit in the topics of a reset without being members, as consumers with `assign()` do.
+pub(super) fn committers<'a>(reset: &ValidatedReset, group: &'a GroupObservation) -> BTreeSet<&'a str> {
+    let topics = group.topics.iter().flatten().filter(|topic| reset.includes(&topic.name));
+    topics.flat_map(|topic| &topic.committers).map(String::as_str).collect()
 }
 
 /// An offset that the reset requires, and at which the group is not.

@@ -2,10 +2,11 @@
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::TopicPartition;
+use millrace_client::escape::excerpt;
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, WorstPartition};
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 
-use super::reset::{ResetState, is_outdated, status_after, status_without, unmet_offset};
+use super::reset::{ResetState, committers, is_outdated, status_after, status_without, unmet_offset};
 use super::validate::ValidatedReset;
 use super::{ValidatedGroup, mirror};
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation, STABLE};
@@ -291,10 +292,17 @@ fn offsets_reset(
                  and set a new id to reset them"
             ),
         ),
-        ResetState::WaitingForMembers(members) => waiting(
-            WAITING_FOR_MEMBERS,
-            format!("the group has {members} members; the offsets are reset when all of them have stopped"),
-        ),
+        ResetState::WaitingForMembers(count) => {
+            let consumers = match committers(reset, observation).first() {
+                Some(client) if observation.members == 0 => {
+                    format!("clients that commit without being members, such as {}", excerpt(client))
+                }
+                _ => format!("{count} members"),
+            };
+            let message =
+                format!("the group has {consumers}; the offsets are reset when all of them have stopped");
+            waiting(WAITING_FOR_MEMBERS, message)
+        }
         ResetState::WaitingForPartitions(error) => waiting(
             PARTITIONS_UNKNOWN,
             format!("the offsets are reset when all partitions can be read: {error}"),
