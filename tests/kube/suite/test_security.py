@@ -240,6 +240,17 @@ def test_security_cannot_be_removed_or_undone(secured):
 
 
 @pytest.mark.long
+def test_a_running_cluster_whose_security_does_not_state_plaintext_is_warned(own):
+    kafka = own.kafka
+    kafka.apply(manifest(**SMALL, storage=THREE["storage"], security={"plaintext": True}))
+    kafka.wait_ready("brokercluster/main", deadline_s=180)
+    patch(kafka, security={"plaintext": None})
+    until("the Event is published", lambda: any(reason == "PlaintextOpen" and "plaintext: false" in note for reason, note in kafka.events("main")), 60, 0.5)
+    wait_settled(kafka)
+    assert kafka.condition("brokercluster main", "Secured")["reason"] == "AnonymousAllowed"
+
+
+@pytest.mark.long
 def test_one_broker_with_certificates_of_others_behind_a_gateway(own, shell, node_address):
     kafka, company = own.kafka, own.issue("/CN=company")
     routed = {"name": "routed", "type": "TLSRoute", "port": 9095, "advertisedHost": "{broker}.example.com", "gateway": {"name": "edge"}}

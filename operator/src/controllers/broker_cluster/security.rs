@@ -62,3 +62,20 @@ pub(super) fn protocol(login: ListenerLogin) -> &'static str {
         ListenerLogin::Certificate => "SSL",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::controllers::broker_cluster::observe::tests::cluster;
+
+    #[test]
+    fn only_security_that_does_not_state_plaintext_is_open_by_default() {
+        for (spec, is_open) in [
+            ("security: {}", true),
+            ("security: {plaintext: true}", false),
+            ("security: {plaintext: false}", false),
+            ("{}", false),
+        ] {
+            assert_eq!(cluster(spec).is_open_by_default(), is_open, "{spec}");
+        }
+    }
+}
