@@ -3,6 +3,7 @@ moves the clocks of three brokers."""
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -153,6 +154,9 @@ def test_records_wait_while_a_cluster_is_upgraded(brokers: Aging):
     directory = subprocess.check_output([TESTS / "bin/released-programs"], text=True).strip()
     if not directory:
         pytest.skip("this clone lacks the last release")
+    disk = shutil.disk_usage(brokers.directory)
+    if disk.free <= 0.31 * disk.total:
+        pytest.skip("a leader of the last release waits for no reader once 70% of its disk is used")
     old = brokers.brokers[0]
     old.program = f"{directory}/millrace"
     brokers.create_topics()
