@@ -27,7 +27,7 @@ fn is_streams(image: &ClusterImage, id: &str, group: Option<AnyGroup<'_>>) -> bo
 
 impl Shard {
     /// Whether a share group was declared, or has had members within 14 days. It is declared if it has settings, or if it has got
-    /// its start without any member. Otherwise a share consumer that somebody has tried once would keep a topic from expiring.
+    /// its start without any member. Otherwise a share consumer that a user has tried once would keep a topic from expiring.
     #[must_use]
     pub fn is_queue_in_use(&self, image: &ClusterImage, id: &str, wall_ms: i64) -> bool {
         let left_ms = self.committed.share_groups.get(id).and_then(|group| group.empty_since_ms());

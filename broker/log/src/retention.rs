@@ -121,7 +121,7 @@ impl RetentionMode {
         matches!(self, Self::StatedWithQueue(_) | Self::DefaultWithQueue)
     }
 
-    /// The age at which a replica deletes segments without asking anybody.
+    /// The age at which a replica deletes segments without asking its leader or a coordinator.
     #[must_use]
     pub fn replica_age(self, is_disk_full: bool) -> Option<Age> {
         match self {
@@ -167,7 +167,7 @@ pub struct Readers {
 /// Who needs a record. Records go in this order when a disk fills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
-    Nobody,
+    None,
     AbsentReader,
     PresentReader,
 }
@@ -182,7 +182,7 @@ impl Readers {
         } else if self.absent_from < end_offset {
             Need::AbsentReader
         } else {
-            Need::Nobody
+            Need::None
         }
     }
 }

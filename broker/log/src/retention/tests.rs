@@ -80,7 +80,7 @@ fn a_filling_disk_takes_only_what_it_needs() {
     let waiting = |readers, sizes: &[i64]| log(readers, NONE, 0, sizes);
     let arrived = |readers, first_ms, sizes: &[i64]| log(readers, 0, first_ms, sizes);
     let (jobs, backlog) = (waiting(present(0), &[1]), waiting(present(0), &[20; 10]));
-    let (unread, nobody) = (present(0), Readers::NONE);
+    let (unread, unneeded) = (present(0), Readers::NONE);
 
     // The disk has 1,000 bytes, and is full at 999. The result is the number of segments that each log loses.
     for (case, used_bytes, logs, lost) in [
@@ -97,18 +97,28 @@ fn a_filling_disk_takes_only_what_it_needs() {
             vec![0, 2],
         ),
         ("a full disk takes all", 999, vec![jobs.clone(), backlog.clone()], vec![1, 10]),
-        ("an arrival counts up to 90%", 900, vec![arrived(nobody, 0, &[100; 5])], vec![0]),
-        ("a small backfill stays", 960, vec![arrived(nobody, 0, &[10])], vec![0]),
-        ("oldest first", 950, vec![arrived(nobody, 15, &[20; 5]), arrived(nobody, 0, &[20; 5])], vec![1, 2]),
+        ("an arrival counts up to 90%", 900, vec![arrived(unneeded, 0, &[100; 5])], vec![0]),
+        ("a small backfill stays", 960, vec![arrived(unneeded, 0, &[10])], vec![0]),
+        (
+            "oldest first",
+            950,
+            vec![arrived(unneeded, 15, &[20; 5]), arrived(unneeded, 0, &[20; 5])],
+            vec![1, 2],
+        ),
         (
             "unread records last",
             950,
-            vec![arrived(nobody, 15, &[20; 5]), arrived(unread, 0, &[20; 5])],
+            vec![arrived(unneeded, 15, &[20; 5]), arrived(unread, 0, &[20; 5])],
             vec![3, 0],
         ),
-        ("expired records before those", 920, vec![arrived(nobody, 0, &[100]), backlog.clone()], vec![0, 6]),
+        (
+            "expired records before those",
+            920,
+            vec![arrived(unneeded, 0, &[100]), backlog.clone()],
+            vec![0, 6],
+        ),
         ("both in one log", 950, vec![log(unread, 1, 0, &[1, 30, 30, 30]), jobs.clone()], vec![3, 0]),
-        ("a full disk keeps most of a restore", 999, vec![arrived(nobody, 0, &[50; 10])], vec![2]),
+        ("a full disk keeps most of a restore", 999, vec![arrived(unneeded, 0, &[50; 10])], vec![2]),
     ] {
         let disk = DiskUsage { size_bytes: 1000, free_bytes: 1000 - used_bytes, is_full: used_bytes == 999 };
         let starts = give_way(disk, &logs).into_iter().map(|start| start.unwrap_or(0));

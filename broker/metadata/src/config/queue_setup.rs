@@ -37,7 +37,7 @@ pub enum Interface {
     /// `consume --queue`, or a receive over HTTP. An existing queue keeps working, whatever it lacks.
     #[default]
     Worker,
-    /// `PUT /queues/NAME`. It also refuses a dead-letter topic that somebody has named, and that cannot work.
+    /// `PUT /queues/NAME`. It also refuses a dead-letter topic that the request or the group names, and that cannot work.
     Put,
     /// `millrace queues create`. It changes existing topics, and every obstacle is a refusal.
     Command,

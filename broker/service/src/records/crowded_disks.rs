@@ -1,6 +1,6 @@
 //! Deletes what the default retention keeps beyond Kafka's when a disk fills. Each broker decides for its own replicas, also without
-//! their leaders, and the other replicas keep their records until it leads. It
-//! asks the coordinators only to choose what goes first.
+//! their leaders, and the other replicas keep their records until it leads. It asks the coordinators only to choose
+//! what goes first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use millrace_log::LogConfig;
 use millrace_log::retention::{OldRecords, Readers, give_way};
 use millrace_partitions::{DataDir, Partition};
 use millrace_runtime::blocking;
-use tokio::time::timeout;
-use tracing::warn;
+use tokio::time::sleep;
+use tracing::{debug, warn};
 
 use super::expiry::{CONCURRENT_PARTITIONS_MAX, check_interval, protected_from};
 use crate::service::Service;
@@ -30,7 +30,10 @@ struct Replica {
 /// Checks the crowded data directories regularly and whenever they get fuller, until it is cancelled.
 pub async fn relieve_crowded_disks(service: Arc<Service>) {
     loop {
-        let _ = timeout(check_interval(&service), service.partitions.wait_until_more_crowded()).await;
+        tokio::select! {
+            () = sleep(check_interval(&service)) => {}
+            () = service.partitions.wait_until_more_crowded() => {}
+        }
         for data_dir in service.partitions.data_dirs() {
             if let Some(now_ms) = service.partitions.clock().confirmed_ms()
                 && !data_dir.is_hung()
@@ -51,7 +54,7 @@ async fn relieve(service: &Service, data_dir: Arc<DataDir>, now_ms: i64) {
         (here, listed)
     })
     .await;
-    // Readers change only the order, so nobody is asked unless something must go.
+    // Readers change only the order, so the coordinators are asked only if records must go.
     if give_way(data_dir.usage(), &logs).iter().all(Option::is_none) {
         return;
     }
@@ -92,8 +95,11 @@ async fn add_queue_starts(service: &Service, replicas: &mut [Replica]) {
         let found = protected_from(service, &replica.partition, replica.config.retention.mode).await;
         replica.protected_from = found.unwrap_or(replica.protected_from);
     }));
-    let reads = stream::iter(reads).buffer_unordered(CONCURRENT_PARTITIONS_MAX).count();
-    let _ = timeout(QUEUES_TIMEOUT, reads).await;
+    stream::iter(reads)
+        .buffer_unordered(CONCURRENT_PARTITIONS_MAX)
+        .take_until(sleep(QUEUES_TIMEOUT))
+        .count()
+        .await;
 }
 
 fn delete(data_dir: &DataDir, replicas: &[Replica], mut logs: Vec<OldRecords>, now_ms: i64) {
@@ -114,14 +120,21 @@ fn delete(data_dir: &DataDir, replicas: &[Replica], mut logs: Vec<OldRecords>, n
             log_start_offset = offset,
             "the disk is filling, so the default retention deletes records with timestamps older than seven days, even unread ones"
         );
-        // On a full disk, the start moves although its files cannot be written. The data directory logs the error.
-        let _ = partition.delete_records(offset);
+        // On a full disk, the start moves although its files cannot be written.
+        if let Err(failure) = partition.delete_records(offset) {
+            debug!(partition = %partition.log().partition(), "the new start of the log may not be stored: {}", failure.code);
+        }
         remove_deleted(partition, now_ms);
     }
 }
 
-/// Frees the space before the start of a log, without `file.delete.delay.ms`. The regular retention logs errors.
+/// Frees the space before the start of a log, without `file.delete.delay.ms`.
 fn remove_deleted(partition: &Partition, now_ms: i64) {
-    let _ = partition.log().apply_retention(now_ms);
-    let _ = partition.log().remove_deleted_files(i64::MAX);
+    let log = partition.log();
+    for error in
+        [log.apply_retention(now_ms).err(), log.remove_deleted_files(i64::MAX).err()].into_iter().flatten()
+    {
+        // The regular retention meets the same error, and reports it.
+        debug!(partition = %log.partition(), "cannot free the space of deleted records: {error}");
+    }
 }

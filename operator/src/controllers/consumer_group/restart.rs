@@ -70,7 +70,7 @@ mod tests {
             ("still scaled", "", scaling, stopped, false),
             ("autoscaling is removed", "", "", stopped, true),
             ("the resource is deleted", deleted, scaling, stopped, true),
-            ("somebody else has stopped it", deleted, scaling, "desiredReplicas: 0", false),
+            ("a user has stopped it", deleted, scaling, "desiredReplicas: 0", false),
             ("paused", &paused, scaling, stopped, false),
             ("the group is deleted too", deleted, "deletionPolicy: Delete", stopped, false),
             ("a reset waits", deleted, scaling, &reset("False", "WaitingForMembers"), false),

@@ -1,5 +1,5 @@
 //! Compares the positions of this broker's groups and queues with retention: which unread records will soon be deleted, and which
-//! are gone. A partition is read once in a check, and only if somebody is behind. The leaders count the losses of queues.
+//! are gone. A partition is read once in a check, and only if a group or a queue is behind. The leaders count the losses of queues.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
