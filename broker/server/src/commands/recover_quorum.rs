@@ -17,7 +17,7 @@ use millrace_replication::raft::ReplicaKey;
 use millrace_service::config::{Inputs, LiveConfig, ServerConfig};
 
 use super::{environment, usage_error};
-use crate::startup::check_dirs;
+use crate::startup::directories::check_dirs;
 
 /// Enough for the metadata log. The command opens no partitions.
 const OPEN_FILES_MAX: usize = 16;

@@ -8,6 +8,7 @@ mod stalls;
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::time::Instant;
@@ -39,7 +40,8 @@ use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchR
 use millrace_protocol::messages::produce::{PartitionProduceData, ProduceRequest};
 use millrace_protocol::messages::sync_group::SyncGroupRequest;
 use millrace_protocol::wire::{Reader, Writer};
-use millrace_protocol::{ErrorCode, Message, Request};
+use millrace_protocol::{ErrorCode, Message, Request, Uuid};
+use millrace_runtime::clock::now_ms;
 use millrace_service::config::Inputs;
 use millrace_service::logging::{self, LogFormat};
 use millrace_tests::records::{FETCH_VERSION, PRODUCE_VERSION, batch, produce_request};
@@ -564,15 +566,6 @@ async fn internal_topics_are_writable_from_this_machine_only() {
         let error_code = response.responses[0].partition_responses[0].error_code;
         assert_eq!(error_code, expected, "{client_id} at {address}");
     }
-}
-
-#[test]
-fn the_first_command_has_the_address() {
-    let command = |address: &str| first_command("./millrace", address.parse().unwrap());
-    assert_eq!(command("127.0.0.1:9092"), "./millrace produce greetings -b 127.0.0.1:9092");
-    assert_eq!(command("0.0.0.0:9092"), "./millrace produce greetings -b localhost:9092");
-    assert_eq!(command("0.0.0.0:9093"), "./millrace produce greetings -b localhost:9093");
-    assert_eq!(command("10.0.0.7:9092"), "./millrace produce greetings -b 10.0.0.7:9092");
 }
 
 /// The response to CreateDelegationToken repeats the principal of its request.
