@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_log::LogManager;
@@ -82,8 +82,6 @@ pub(crate) struct BrokerLifecycle {
     is_leaving: AtomicBool,
     /// The epoch of this broker's registration. Until it registers, that of the previous one, or -1 ([`previous_epoch`]).
     broker_epoch: AtomicI64,
-    /// The epoch of the controller to which this broker has sent its features again.
-    features_sent_to: AtomicI32,
     /// The ids of the data directories that have failed or are full.
     offline_dirs: watch::Receiver<Vec<Uuid>>,
     /// Locked while the directories of replicas are reported.
@@ -106,7 +104,6 @@ impl BrokerLifecycle {
             has_checked_logs: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             broker_epoch: AtomicI64::new(registration.previous_epoch),
-            features_sent_to: AtomicI32::new(-1),
             offline_dirs: partitions.offline_dirs(),
             reporting: Mutex::default(),
             config,
@@ -310,23 +307,14 @@ impl BrokerLifecycle {
         if has_others { self.offline_dirs.borrow().clone() } else { Vec::new() }
     }
 
-    /// Registers the data directories that work again; the broker then copies what it has missed, and can be elected. Also
-    /// registers features that an earlier version of the controller has ignored.
+    /// Registers the data directories that work again; the broker then copies what it has missed, and can be elected.
     async fn update_registration(&self) -> Result<(), ControllerError> {
         let mut log_dirs = self.registration.log_dirs.clone();
         log_dirs.retain(|directory| !self.offline_dirs.borrow().contains(directory));
         let image = self.metadata.load();
         let Some(broker) = image.broker(self.registration.node_id) else { return Ok(()) };
         if log_dirs.iter().all(|directory| broker.log_dirs.contains(directory)) {
-            let features = &self.registration.features;
-            // An earlier version ignores them each time, so this is tried once with each controller.
-            let controller = self.quorum.status().epoch;
-            if features.iter().all(|feature| broker.features.contains(feature))
-                || self.features_sent_to.swap(controller, Ordering::Relaxed) == controller
-            {
-                return Ok(());
-            }
-            log_dirs.clone_from(&broker.log_dirs);
+            return Ok(());
         }
         // With the same incarnation id, this changes the registration and not the broker epoch.
         let response = self.controller.request(&self.registration_request(log_dirs)).await?;

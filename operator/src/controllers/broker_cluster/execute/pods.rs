@@ -2,9 +2,8 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{DeleteParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, EvictParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
-use serde_json::{Value, json};
 
 use crate::controllers::broker_cluster::observe::budgets_of;
 use crate::model::resource::ObjectKey;
@@ -18,15 +17,12 @@ pub(super) async fn stop(
     is_repair: bool,
 ) -> kube::Result<Result<(), String>> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &cluster.namespace);
+    let preconditions = Preconditions { uid: Some(uid.to_owned()), ..Preconditions::default() };
+    let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+
     if !is_repair {
-        // `Api::evict` misspells `deleteOptions`, so the API server would ignore the uid.
-        let eviction = json!({
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": { "name": name },
-            "deleteOptions": { "preconditions": { "uid": uid } },
-        });
-        match pods.create_subresource::<_, Value>("eviction", name, &PostParams::default(), &eviction).await {
+        let eviction = EvictParams { delete_options: Some(params.clone()), ..EvictParams::default() };
+        match pods.evict(name, &eviction).await {
             Ok(_) => return Ok(Ok(())),
             Err(kube::Error::Api(status)) if status.code == 429 => {
                 let cause = status.details.iter().flat_map(|details| &details.causes).next();
@@ -52,9 +48,7 @@ pub(super) async fn stop(
             Err(error) => return Err(error),
         }
     }
-    let preconditions = Preconditions { uid: Some(uid.to_owned()), ..Preconditions::default() };
-    pods.delete(name, &DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() })
-        .await?;
+    pods.delete(name, &params).await?;
     Ok(Ok(()))
 }
 

@@ -138,9 +138,7 @@ pub(crate) fn brokers(
 ) -> Vec<Change> {
     let is_same_spec =
         children.revision().is_none_or(|before| stateful_set::has_generation(before, generation));
-    // The old image may not support several brokers.
-    let grows_from_one_broker = children.nodes().count() == 1 && cluster.has_several_nodes();
-    if (is_same_spec || grows_from_one_broker) && matches!(upgrade, Some(Upgrade::WaitingFor(_))) {
+    if is_same_spec && matches!(upgrade, Some(Upgrade::WaitingFor(_))) {
         return Vec::new();
     }
     let revision = stateful_set::revision(cluster, generation);
