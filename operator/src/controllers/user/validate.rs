@@ -145,31 +145,41 @@ fn acls(principal: &str, spec: &UserSpec) -> Result<BTreeSet<Acl>, String> {
         allow(ResourceKind::TRANSACTIONAL_ID, id, prefix, &[O::WRITE, O::DESCRIBE])?;
     }
     for (index, rule) in spec.acls.iter().flatten().enumerate() {
-        acls.extend(acls_of_rule(principal, rule).map_err(|message| format!("acls[{index}]: {message}"))?);
+        acls.extend(acls_of_rule(principal, rule).map_err(|error| format!("acls[{index}]: {error}"))?);
     }
     Ok(acls)
 }
 
-fn acls_of_rule(principal: &str, rule: &AclRule) -> Result<Vec<Acl>, String> {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RuleError {
+    #[error("the operation {0:?} does not apply to a {1:?}")]
+    Inapplicable(AclOperation, AclResource),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+pub(crate) fn acls_of_rule(principal: &str, rule: &AclRule) -> Result<Vec<Acl>, RuleError> {
     let kind = match rule.resource {
         AclResource::Topic => ResourceKind::TOPIC,
         AclResource::Group => ResourceKind::GROUP,
         AclResource::TransactionalId => ResourceKind::TRANSACTIONAL_ID,
         AclResource::Cluster => ResourceKind::CLUSTER,
     };
-    let resources = match (kind, pattern(rule.name.as_deref(), rule.prefix.as_deref())?) {
-        (ResourceKind::CLUSTER, None) => (PatternType::LITERAL, CLUSTER_NAME),
-        (ResourceKind::CLUSTER, Some(_)) | (_, None) => {
-            return Err("set either name or prefix, and neither for resource: Cluster".to_owned());
-        }
-        (_, Some(resources)) => resources,
-    };
-    let host = rule.host.as_deref().map_or(Ok(WILDCARD.to_owned()), host)?;
+    let resources =
+        match (kind, pattern(rule.name.as_deref(), rule.prefix.as_deref()).map_err(RuleError::Invalid)?) {
+            (ResourceKind::CLUSTER, None) => (PatternType::LITERAL, CLUSTER_NAME),
+            (ResourceKind::CLUSTER, Some(_)) | (_, None) => {
+                let message = "set either name or prefix, and neither for resource: Cluster";
+                return Err(RuleError::Invalid(message.to_owned()));
+            }
+            (_, Some(resources)) => resources,
+        };
+    let host = rule.host.as_deref().map_or(Ok(WILDCARD.to_owned()), host).map_err(RuleError::Invalid)?;
     let permission = if rule.deny == Some(true) { PermissionType::DENY } else { PermissionType::ALLOW };
     let one = |named: &AclOperation| {
         let operation = Operation::from_name(&format!("{named:?}"))
             .filter(|it| *it == Operation::ALL || kind.operations().contains(it))
-            .ok_or_else(|| format!("the operation {named:?} does not apply to a {:?}", rule.resource))?;
+            .ok_or(RuleError::Inapplicable(*named, rule.resource))?;
         Ok(Acl { host: host.clone(), permission, ..acl(principal, kind, resources, operation) })
     };
     rule.operations.iter().map(one).collect()

@@ -1,6 +1,6 @@
 //! Converts a KafkaUser to a User.
 
-use millrace_crds::{AclRule, UserSpec};
+use millrace_crds::AclRule;
 use serde_json::{Value, json};
 
 use super::Difference::{Logins, Permissions};
@@ -8,7 +8,7 @@ use super::Severity::{self, Differs, Note};
 use super::source::Source;
 use super::{Input, pruned, unless_empty, watched_namespace};
 use crate::controllers::user::source::CONSENT_LABEL;
-use crate::controllers::user::validate::validate;
+use crate::controllers::user::validate::{RuleError, acls_of_rule};
 use crate::manifests::Manifest;
 use crate::model::resource::MANAGED_BY;
 
@@ -163,21 +163,19 @@ fn rule(user: &mut Source<'_>, path: &str) -> Option<Value> {
     if resource != "Cluster" {
         rule[if pattern == Some("prefix") { "prefix" } else { "name" }] = json!(name);
     }
-    let key = user.manifest.key();
+    let principal = strimzi_name(user.manifest);
     let refusal = |operation: &str| {
         let mut rule = rule.clone();
         rule["operations"] = json!([operation]);
         match serde_json::from_value::<AclRule>(pruned(rule)) {
-            Ok(rule) => validate(&key, &UserSpec { acls: Some(vec![rule]), ..UserSpec::default() })
-                .err()
-                .map(|it| it.message),
-            Err(error) => Some(error.to_string()),
+            Ok(rule) => acls_of_rule(&principal, &rule).err(),
+            Err(error) => Some(RuleError::Invalid(error.to_string())),
         }
     };
     // Without a denial, the other rules would allow more.
     let loss = if is_denial { Severity::Error } else { Differs(Permissions) };
     if let Some(reason) = refusal("All") {
-        user.reject(loss, path, format!("left out: {}", reason.trim_start_matches("acls[0]: ")));
+        user.reject(loss, path, format!("left out: {reason}"));
         return None;
     }
     let listed = user.items(&format!("{path}.operations"));
@@ -185,12 +183,8 @@ fn rule(user: &mut Source<'_>, path: &str) -> Option<Value> {
     let (has_operations, mut operations) = (!listed.is_empty() || single.is_some(), Vec::new());
     for mut operation in listed.into_iter().chain(single) {
         if let Some(reason) = refusal(operation) {
-            let severity = if reason.contains("does not apply") { Note } else { loss };
-            user.remark(
-                severity,
-                path,
-                format!("{operation} is left out: {}", reason.trim_start_matches("acls[0]: ")),
-            );
+            let severity = if matches!(reason, RuleError::Inapplicable(..)) { Note } else { loss };
+            user.remark(severity, path, format!("{operation} is left out: {reason}"));
             // In Kafka, these allow Describe on any resource.
             if is_denial || !["Read", "Write", "Delete", "Alter"].contains(&operation) {
                 continue;
