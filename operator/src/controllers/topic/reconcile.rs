@@ -11,9 +11,9 @@ use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::apply::apply;
-use super::mirror;
+use super::ownership::{self, Observed, shows_creation};
 use super::report::{Report, report};
-use super::status::{StatusInput, before_creation, creator, origin_of_existing, with_creator};
+use super::status::{StatusInput, creator};
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::{self, TopicObservation};
@@ -88,28 +88,9 @@ impl EntityResource for Topic {
         topic: &ValidatedTopic,
     ) -> Result<Action, ReconcileError> {
         let current = monitor.topic(&topic.name).await?;
-        if let Some(current) = &current {
-            reconciler.take_over(current).await?;
-            reconciler.recall_creator(monitor.admin(), current).await?;
-            reconciler.status.origin = origin_of_existing(&reconciler.status, &current.id);
-            mirror::adopt(&mut reconciler.status, current, &reconciler.key.namespace);
-        } else if topic.restore_from.is_none() {
-            mirror::check_creation(&reconciler.status)?;
-        }
-        reconciler.check_scope(current.is_none() || reconciler.object.has_created(&reconciler.status))?;
-        let origin = match &current {
-            Some(_) => reconciler.status.origin.unwrap_or(TopicOrigin::Adopted),
-            None if topic.restore_from.is_some() => TopicOrigin::Adopted,
-            None => TopicOrigin::Created,
-        };
-        if !reconciler.set_finalizer(reconciler.object.deletes_entity()).await? {
+        let Some(origin) = reconciler.claim(monitor.admin(), topic, current.as_deref()).await? else {
             return Ok(Action::await_change());
-        }
-        if current.is_none() {
-            let mut status = before_creation(&reconciler.status, &topic.name);
-            status.origin.take_if(|_| origin == TopicOrigin::Adopted);
-            reconciler.update_status(status).await?;
-        }
+        };
 
         let defaults = monitor.topic_defaults();
         let topic = &ValidatedTopic {
@@ -187,25 +168,38 @@ impl EntityResource for Topic {
 }
 
 impl EntityReconciler<'_, Topic> {
-    /// Copies the origin from a deleted Topic that managed the same Kafka topic.
-    async fn take_over(&mut self, current: &TopicObservation) -> Result<(), ReconcileError> {
-        if self.status.origin.is_none()
-            && let Some((predecessor, status)) = self.controller.predecessor(&self.object.entity())
-            && status.topic_id.as_ref() == Some(&current.id)
-        {
-            let TopicStatus { topic_name, topic_id, origin, origin_namespace, .. } = status;
-            let creator = origin_namespace.unwrap_or_else(|| predecessor.namespace.clone());
-            let origin_namespace = (creator != self.key.namespace).then_some(creator);
-            let note = format!(
-                "topic {} was taken over from Topic {predecessor}, which was deleted",
-                topic_name.as_deref().unwrap_or_default()
-            );
-            let status =
-                TopicStatus { topic_name, topic_id, origin, origin_namespace, ..self.status.clone() };
-            self.update_status(status).await?;
+    /// Stores who has created the topic, checks that the namespace may manage it, and sets the finalizer. Returns `None` if the
+    /// resource does not exist any more.
+    async fn claim(
+        &mut self,
+        admin: &Admin,
+        topic: &ValidatedTopic,
+        current: Option<&TopicObservation>,
+    ) -> Result<Option<TopicOrigin>, ReconcileError> {
+        let predecessor = self.controller.predecessor(&self.object.entity());
+        let recorded = self.recorded_creator(admin, current).await?;
+        let ownership = ownership::plan(&Observed {
+            name: &topic.name,
+            namespace: &self.key.namespace,
+            has_source: topic.restore_from.is_some(),
+            status: &self.status,
+            current,
+            predecessor: predecessor.as_ref(),
+            recorded: recorded.as_deref(),
+        })?;
+
+        self.update_status(ownership.status).await?;
+        if let Some(note) = ownership.taken_over {
             self.event("TakenOver", note).await;
         }
-        Ok(())
+        self.check_scope(ownership.is_creator)?;
+        if !self.set_finalizer(self.object.deletes_entity()).await? {
+            return Ok(None);
+        }
+        if let Some(status) = ownership.before_creation {
+            self.update_status(status).await?;
+        }
+        Ok(Some(ownership.origin))
     }
 
     /// The cluster, if it is secured and in another namespace.
@@ -215,28 +209,18 @@ impl EntityReconciler<'_, Topic> {
         (is_secured && cluster.namespace != self.key.namespace).then_some(cluster)
     }
 
-    /// Notes in the status whether an earlier Topic of this namespace has created the topic.
-    async fn recall_creator(
-        &mut self,
+    /// The namespace that has created the topic according to the cluster's records, unless the status already shows it.
+    async fn recorded_creator(
+        &self,
         admin: &Admin,
-        current: &TopicObservation,
-    ) -> Result<(), ReconcileError> {
-        let (context, namespace) = (self.context, self.key.namespace.clone());
-        let is_same_topic = self.status.topic_id.as_ref() == Some(&current.id);
-        if is_same_topic && self.object.has_created(&self.status) {
-            return Ok(());
+        current: Option<&TopicObservation>,
+    ) -> Result<Option<String>, ReconcileError> {
+        let current = current.filter(|topic| !shows_creation(&self.status, &topic.id, &self.key.namespace));
+        let (Some(current), Some(cluster)) = (current, self.restricting_cluster()) else { return Ok(None) };
+        match self.context.topic_creators.get(&self.context.client, &cluster, &current.id).await? {
+            None => Ok(creators::of_restored(admin, &self.object.entity().name, current).await?),
+            recorded => Ok(recorded),
         }
-        let recorded = match self.restricting_cluster() {
-            Some(cluster) => {
-                match context.topic_creators.get(&context.client, &cluster, &current.id).await? {
-                    None => creators::of_restored(admin, &self.object.entity().name, current).await?,
-                    recorded => recorded,
-                }
-            }
-            None => None,
-        };
-        let status = with_creator(&self.status, &current.id, &namespace, recorded.as_deref());
-        self.update_status(status).await
     }
 
     /// Brokers of an earlier version reject the config, which must not stop the Topic. The next reconcile tries again.
