@@ -6,6 +6,7 @@ pub(crate) mod config;
 pub(crate) mod initialize;
 mod mirror;
 mod plan;
+pub(crate) mod prepare;
 pub(crate) mod queue;
 pub(crate) mod reconcile;
 pub(crate) mod reset;

@@ -12,17 +12,18 @@ use millrace_crds::{
     Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy, GroupType,
 };
 use millrace_metadata::acls::ResourceKind;
-use millrace_metadata::config::{LAST_RESET, PATIENCE};
+use millrace_metadata::config::LAST_RESET;
 use tokio::sync::Semaphore;
 
 use super::plan::{self, Now, Observed, Outcome, Report, Target};
-use super::queue::{self, QueueContext, QueueOutcome};
+use super::prepare::Preparation;
+use super::queue::QueueContext;
 use super::reset::{self, ResetState};
 use super::start::{self, START_UNKNOWN};
 use super::status::unmanageable;
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, validate};
-use super::{busy_workers, config, initialize, mirror, restart, verdict, warnings};
-use crate::kafka::configs::{ConfigChange, operation};
+use super::{busy_workers, config, restart, verdict, warnings};
+use crate::kafka::configs::operation;
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
 use crate::kafka::monitor::{ClusterMonitor, GrowthLimit, now_ms};
 use crate::kubernetes::error::ReconcileError;
@@ -123,24 +124,14 @@ impl EntityResource for ConsumerGroup {
         }
         let (mut observation, mut reset) = (observation?, None);
         reconciler.skip_old_reset(monitor, group, &observation).await?;
-        let mut problem = reconciler.set_configs(monitor, group, &mut observation).await?;
         let is_young = group.is_share
             && reconciler.created_ms().is_some_and(|ms| now_ms() - ms < COMPANIONS_WAIT.as_millis() as i64);
-        let queue = match problem {
-            None => reconciler.set_up_queue(monitor, group, is_young, &mut observation).await?,
-            Some(_) => QueueOutcome::default(),
-        };
+        let Preparation { queue, rejection: mut problem, .. } =
+            reconciler.prepare(monitor, group, is_young, &mut observation).await?;
         if let Some(refusal) = queue.problem.clone().filter(|_| queue.is_refused) {
             // A worker or a reset would create the queue.
             reconciler.report(refusal).await?;
             return Ok(Action::requeue(SETUP_RETRY));
-        }
-        // The start depends on the configs, and members should not work without them.
-        if problem.is_none()
-            && initialize::is_due(&observation)
-            && !mirror::has_lost_mirror(&reconciler.status, &observation)
-        {
-            problem = reconciler.initialize(monitor, group, &queue, &mut observation).await?;
         }
         if let Some(spec) = &group.reset {
             let (state, rejection) = reconciler.reset_offsets(monitor, group, spec, &mut observation).await?;
@@ -300,32 +291,50 @@ impl EntityReconciler<'_, ConsumerGroup> {
         Ok(())
     }
 
-    /// Updates the observation, and returns the problem if the brokers reject the configs.
-    async fn set_configs(
+    /// Updates the observation, and publishes an Event for each change.
+    async fn prepare(
         &mut self,
         monitor: &ClusterMonitor,
         group: &ValidatedGroup,
+        is_young: bool,
         observation: &mut Arc<GroupObservation>,
-    ) -> Result<Option<Problem>, ReconcileError> {
-        let changes = config::changes(group, &self.status.managed_config, &observation.configs);
+    ) -> Result<Preparation, ReconcileError> {
+        let before = self.status.clone();
         // First, so that the configs can be removed even if the operator stops.
         self.record_configs(group, observation).await?;
-        if changes.is_empty() {
-            return Ok(None);
-        }
-        let problem = config::apply(monitor, group, &changes, observation, false).await?;
-        if problem.is_none() {
-            self.event("ConfigChanged", Vec::from_iter(changes.iter().map(ToString::to_string)).join(", "))
-                .await;
-            self.record_configs(group, observation).await?;
-        }
 
-        // During an upgrade, the controller can be older than the coordinator.
-        let is_implied = |change: &ConfigChange| {
-            change.name == PATIENCE
-                && !self.object.spec.config.iter().any(|config| config.contains_key(PATIENCE))
+        // A change may have added a topic whose records are younger than the resource, but were not meant for it.
+        let is_changed = observation.exists() && self.object.metadata.generation > Some(1);
+        let context = QueueContext {
+            created_ms: self.created_ms().filter(|_| !is_changed),
+            is_young,
+            awaits_promotion: has(&self.status.conditions, MOVED, ConditionStatus::False),
+            is_described: &|name| {
+                if group.dead_letter_topic.is_none() {
+                    self.check_no_tenant_has(name)?;
+                }
+                self.check_topics_in_scope([name].into_iter()).map(|()| self.is_described(name))
+            },
+            dry_run: false,
         };
-        Ok(problem.filter(|_| !changes.iter().all(is_implied)))
+        let mut prepared = Preparation::default();
+        let result = prepared.run(monitor, group, &before, &context, observation).await;
+
+        if let Some(configured) = &prepared.configured {
+            let changes = Vec::from_iter(prepared.configs.iter().map(ToString::to_string));
+            self.event("ConfigChanged", changes.join(", ")).await;
+            self.record_configs(group, configured).await?;
+        }
+        let created = prepared.queue.created.iter().map(|name| format!("topic {name} created"));
+        let changes = Vec::from_iter(created.chain(prepared.queue.changes.iter().map(ToString::to_string)));
+        if !changes.is_empty() {
+            self.event("SetUp", changes.join(", ")).await;
+        }
+        result?;
+        if let (Some((offsets, _)), None) = (&prepared.start, &prepared.rejection) {
+            self.event("Initialized", format!("the group has started in {} partitions", offsets.len())).await;
+        }
+        Ok(prepared)
     }
 
     async fn record_configs(
@@ -360,65 +369,6 @@ impl EntityReconciler<'_, ConsumerGroup> {
 
     fn created_ms(&self) -> Option<i64> {
         self.object.creation_timestamp().map(|created| created.0.as_millisecond())
-    }
-
-    /// Gives a share group its unset configs and its dead-letter topic. Updates the observation.
-    async fn set_up_queue(
-        &self,
-        monitor: &ClusterMonitor,
-        group: &ValidatedGroup,
-        is_young: bool,
-        observation: &mut Arc<GroupObservation>,
-    ) -> Result<QueueOutcome, ReconcileError> {
-        // A change may have added a topic whose records are younger than the resource, but were not meant for it.
-        let is_changed = observation.exists() && self.object.metadata.generation > Some(1);
-        let context = QueueContext {
-            created_ms: self.created_ms().filter(|_| !is_changed),
-            is_young,
-            awaits_promotion: has(&self.status.conditions, MOVED, ConditionStatus::False),
-            is_described: &|name| {
-                if group.dead_letter_topic.is_none() {
-                    self.check_no_tenant_has(name)?;
-                }
-                self.check_topics_in_scope([name].into_iter()).map(|()| self.is_described(name))
-            },
-            dry_run: false,
-        };
-        let outcome = queue::set_up(monitor, group, observation, &context).await?;
-
-        let created = outcome.created.iter().map(|name| format!("topic {name} created"));
-        let changes = Vec::from_iter(created.chain(outcome.changes.iter().map(ToString::to_string)));
-        if !changes.is_empty() {
-            self.event("SetUp", changes.join(", ")).await;
-        }
-        Ok(outcome)
-    }
-
-    /// Sets the missing start offsets of a share group. Updates the observation, and returns the problem if the brokers
-    /// reject them.
-    async fn initialize(
-        &self,
-        monitor: &ClusterMonitor,
-        group: &ValidatedGroup,
-        queue: &QueueOutcome,
-        observation: &mut Arc<GroupObservation>,
-    ) -> Result<Option<Problem>, ReconcileError> {
-        // Members may have come and gone since the last poll.
-        *observation = monitor.group(group.query(), true).await?;
-        let mut offsets = initialize::start_offsets(monitor, group, observation).await?;
-        offsets.retain(|partition, _| !queue.undecided.contains(&partition.topic));
-        if offsets.is_empty() {
-            return Ok(None);
-        }
-        if has(&self.status.conditions, MOVED, ConditionStatus::False) {
-            initialize::start_at_promotion(monitor, observation, &mut offsets).await?;
-        }
-
-        let problem = initialize::apply(monitor, group, &offsets, observation).await?;
-        if problem.is_none() {
-            self.event("Initialized", format!("the group has started in {} partitions", offsets.len())).await;
-        }
-        Ok(problem)
     }
 
     /// Resets the offsets if that is possible now. Updates the observation, and returns the problem if the
