@@ -29,6 +29,4 @@ kind: Topic
 metadata:
   name: orders
 spec:
-  clusterRef:
-    name: main
   partitions: 3

@@ -57,8 +57,6 @@ kind: User
 metadata:
   name: mirror
 spec:
-  clusterRef:
-    name: main
   acls:
     # Only an administrator can write to a mirror. This right can also change ACLs, so delete the User after the move.
     - {resource: Cluster, operations: [Alter]}
@@ -75,7 +73,5 @@ kind: Topic
 metadata:
   name: payments
 spec:
-  clusterRef:
-    name: main
   # No `partitions` here: the mirror follows its source. It also gets the source's retention and compaction, unless
   # `config` has other values.

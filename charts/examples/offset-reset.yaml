@@ -5,8 +5,6 @@ kind: ConsumerGroup
 metadata:
   name: billing
 spec:
-  clusterRef:
-    name: main
   topics: [orders]
   maxLag:
     seconds: 120

@@ -56,8 +56,6 @@ kind: Topic
 metadata:
   name: orders
 spec:
-  clusterRef:
-    name: main
   # One for each member that a group may need. Adding partitions later can reorder the records of a key.
   partitions: 6
   config:
@@ -71,8 +69,6 @@ kind: ConsumerGroup
 metadata:
   name: billing
 spec:
-  clusterRef:
-    name: main
   topics: [orders]
   # Beyond this, the condition Lagging is True, and the chart's alert fires.
   maxLag:

@@ -5,8 +5,6 @@ kind: User
 metadata:
   name: word-count
 spec:
-  clusterRef:
-    name: main
   consume:
     # The group has the application.id as its id.
     - topic: orders
@@ -26,7 +24,5 @@ kind: Topic
 metadata:
   name: word-counts
 spec:
-  clusterRef:
-    name: main
   config:
     cleanup.policy: compact

@@ -4,8 +4,6 @@ kind: User
 metadata:
   name: billing
 spec:
-  clusterRef:
-    name: main
   # Or Certificate, or ServiceAccount with serviceAccountName.
   login: Password
   consume:
@@ -21,9 +19,7 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata:
   name: invoices-eu
-spec:
-  clusterRef:
-    name: main
+spec: {}
 ---
 # A client that writes one record. It starts when the operator has created the Secret billing-kafka.
 apiVersion: v1

@@ -39,7 +39,7 @@ pub(super) struct RunArgs {
     #[arg(long, env = "INSTALL_CRDS", default_value = "true", action = clap::ArgAction::Set)]
     install_crds: bool,
     /// Image of the brokers of BrokerClusters without spec.image
-    #[arg(long, env = "MILLRACE_IMAGE", default_value = concat!("ghcr.io/millrace/millrace:", env!("CARGO_PKG_VERSION")))]
+    #[arg(long, env = "MILLRACE_IMAGE", default_value = concat!("millrace:", env!("CARGO_PKG_VERSION")))]
     image: String,
     /// Seconds for which a broker must be ready before another one restarts or is evicted; more than DNS caches keep an address
     #[arg(long, env = "RESTART_PAUSE_SECONDS", default_value_t = RESTART_PAUSE.as_secs())]

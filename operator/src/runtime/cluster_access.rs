@@ -28,7 +28,8 @@ impl<C: Controller> Reconciler<'_, C> {
         if index.is_invalid_cluster(key) {
             return Err(Problem::new("ClusterUnreadable", invalid_cluster(key)));
         }
-        let cluster = accessible(index.cluster(key), key, &self.key.namespace)?;
+        let found = index.cluster(key).ok_or_else(|| not_found(key, index.cluster_with_name(&key.name)))?;
+        let cluster = accessible(found, key, &self.key.namespace)?;
         if let Some(owner) = index.owner(claims, entity).filter(|owner| *owner != self.key) {
             let message = format!(
                 "{} {owner} already manages {:?}; delete one of the two resources",
@@ -82,25 +83,31 @@ pub(crate) fn invalid_cluster(cluster: &ObjectKey) -> String {
     format!("BrokerCluster {cluster} is invalid; its status contains the error")
 }
 
+/// `elsewhere` is a cluster with the same name in another namespace.
+fn not_found(key: &ObjectKey, elsewhere: Option<ObjectKey>) -> Problem {
+    let message = match elsewhere {
+        None => format!("BrokerCluster {key} does not exist in the namespaces that the operator watches"),
+        Some(ObjectKey { namespace, name }) => format!(
+            "BrokerCluster {key} does not exist, but {namespace}/{name} does; to use that cluster, create this resource again, \
+             either in namespace {namespace}, or with clusterRef: {{name: {name}, namespace: {namespace}}} if the cluster's \
+             spec.allowedNamespaces has this namespace"
+        ),
+    };
+    Problem::new("ClusterNotFound", message)
+}
+
 /// The cluster, if resources of `namespace` may use it.
-fn accessible(
-    cluster: Option<ClusterEntry>,
-    key: &ObjectKey,
-    namespace: &str,
-) -> Result<ClusterEntry, Problem> {
+fn accessible(cluster: ClusterEntry, key: &ObjectKey, namespace: &str) -> Result<ClusterEntry, Problem> {
     let problem = |reason, message| Err(Problem::new(reason, format!("BrokerCluster {key} {message}")));
-    match cluster {
-        None => problem(
-            "ClusterNotFound",
-            "does not exist in the namespaces that the operator watches".to_owned(),
-        ),
-        Some(cluster) if !cluster.allows(key, namespace) => problem(
-            "NamespaceNotAllowed",
-            format!("does not allow namespace {namespace}; add it to the cluster's spec.allowedNamespaces"),
-        ),
-        Some(cluster) if cluster.is_deleted => problem("ClusterDeleting", "is being deleted".to_owned()),
-        Some(cluster) => Ok(cluster),
+    if !cluster.allows(key, namespace) {
+        let message =
+            format!("does not allow namespace {namespace}; add it to the cluster's spec.allowedNamespaces");
+        return problem("NamespaceNotAllowed", message);
     }
+    if cluster.is_deleted {
+        return problem("ClusterDeleting", "is being deleted".to_owned());
+    }
+    Ok(cluster)
 }
 
 #[cfg(test)]
@@ -108,14 +115,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resource_can_use_a_cluster_that_exists_allows_its_namespace_and_is_not_deleted() {
+    fn a_missing_cluster_names_one_with_its_name_in_another_namespace() {
+        let key = ObjectKey::new("shop", "main");
+        assert!(not_found(&key, None).message.ends_with("in the namespaces that the operator watches"));
+        let message = not_found(&key, Some(ObjectKey::new("infra", "main"))).message;
+        assert!(
+            message.starts_with("BrokerCluster shop/main does not exist, but infra/main does"),
+            "{message}"
+        );
+        assert!(message.contains("clusterRef: {name: main, namespace: infra}"), "{message}");
+    }
+
+    #[test]
+    fn a_resource_can_use_a_cluster_that_allows_its_namespace_and_is_not_deleted() {
         let key = ObjectKey::new("infra", "main");
         let cluster = |is_deleted, allowed: &str| {
             let allowed_namespaces = vec![allowed.to_owned()];
-            Some(ClusterEntry { is_deleted, allowed_namespaces, ..ClusterEntry::default() })
+            ClusterEntry { is_deleted, allowed_namespaces, ..ClusterEntry::default() }
         };
         let reason = |cluster| accessible(cluster, &key, "shop").map_err(|problem| problem.reason).err();
-        assert_eq!(reason(None), Some("ClusterNotFound"));
         assert_eq!(reason(cluster(false, "billing")), Some("NamespaceNotAllowed"));
         assert_eq!(reason(cluster(true, "shop")), Some("ClusterDeleting"));
         assert_eq!(reason(cluster(false, "shop")), None);

@@ -353,6 +353,11 @@ impl ResourceIndex {
         self.clusters.lock().get(key).cloned().flatten()
     }
 
+    /// The first of the clusters with this name in any namespace.
+    pub(crate) fn cluster_with_name(&self, name: &str) -> Option<ObjectKey> {
+        self.clusters.lock().keys().filter(|key| key.name == name).min().cloned()
+    }
+
     /// Whether a BrokerCluster exists that could never be parsed.
     pub(crate) fn is_invalid_cluster(&self, key: &ObjectKey) -> bool {
         self.clusters.lock().get(key).is_some_and(Option::is_none)

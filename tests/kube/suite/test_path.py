@@ -14,6 +14,7 @@ import pytest
 from harness.dashboards import BOARD, filled, queries
 from harness.paths import CACHE, REPOSITORY, require
 from harness.waiting import until
+from support.kafka import KafkaNamespace
 from support.prometheus import Prometheus
 from support.shell import Namespace
 from test_chart import prometheus_operator  # noqa: F401
@@ -112,6 +113,16 @@ def check_the_plain_manifests(shell):
     check_dashboard(query)
 
 
+def check_a_topic_in_the_wrong_namespace(shell):
+    release = KafkaNamespace(shell, "millrace")
+    release.apply("{apiVersion: millrace.dev/v1alpha1, kind: Topic, metadata: {name: lost}, spec: {}}")
+    advice = release.wait_condition("topic lost", "Ready", "False", "ClusterNotFound")["message"]
+    assert "clusterRef: {name: main, namespace: default}" in advice, advice
+    moved = shell.try_run("""kubectl -n millrace patch topic lost --type merge -p '{"spec": {"clusterRef": {"namespace": "default"}}}'""")
+    assert "clusterRef cannot change" in moved.err, str(moved)
+    release.kubectl("delete topic lost")
+
+
 @pytest.fixture
 def reader(shell, local_node, monkeypatch, tmp_path):
     require("helm-4")
@@ -143,6 +154,7 @@ def test_the_readme_and_each_guide_work_one_after_another(reader, tmp_path):
     section = (REPOSITORY / "README.md").read_text().partition("\n## On Kubernetes\n")[2]
     assert "600" in reader.follow(section).splitlines()
     check_the_stack(reader.shell, tmp_path)
+    check_a_topic_in_the_wrong_namespace(reader.shell)
 
     for guide in FOLLOWED:
         print(f"{guide}.md begins after {time.monotonic() - started:.0f} s")

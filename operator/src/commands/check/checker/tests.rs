@@ -77,7 +77,6 @@ fn unknown_missing_and_invalid_fields() {
             m.yaml#3 Topic shop/zero spec.partitions: 0 is less than the minimum of 1
             m.yaml#4 Topic shop/map spec: config: retention.ms must be a string, a number or a boolean, not {"a":1}
             m.yaml#5 Topic Bare_Name metadata.name: "Bare_Name" does not match "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"
-            m.yaml#5 Topic Bare_Name spec: "clusterRef" is a required property
             m.yaml#6 Topic apiVersion: unknown version millrace.dev/v1; use millrace.dev/v1alpha1
             m.yaml#7 Topik kind: unknown kind "Topik"; use one of BrokerCluster, ConsumerGroup, Schema, Topic, User
         "#]],
