@@ -9,6 +9,8 @@ use millrace_crds::ScaleTargetKind;
 
 use super::scale::{Size, Workload};
 
+const ROLLOUT_HASH: &str = "rollouts-pod-template-hash";
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Pods {
     /// The hash of the template, if all running pods have the same.
@@ -18,7 +20,9 @@ pub(crate) struct Pods {
 }
 
 pub(crate) async fn observe(client: &Client, workload: &Workload, size: &Size) -> Option<Pods> {
-    let params = ListParams::default().labels(size.selector.as_ref()?).fields("status.phase=Running");
+    let params = ListParams::default()
+        .labels(&of_all_revisions(size.selector.as_ref()?))
+        .fields("status.phase=Running");
     match Api::<Pod>::namespaced(client.clone(), &workload.namespace).list(&params).await {
         Ok(list) => Some(summarize(&list.items, workload)),
         Err(error) => {
@@ -28,13 +32,21 @@ pub(crate) async fn observe(client: &Client, workload: &Workload, size: &Size) -
     }
 }
 
+/// The selector of a blue-green Rollout names its active revision, but the pods of the other revisions are members too.
+fn of_all_revisions(selector: &str) -> String {
+    let terms = selector
+        .split(',')
+        .filter(|term| term.split_once('=').is_none_or(|(label, _)| label != ROLLOUT_HASH));
+    Vec::from_iter(terms).join(",")
+}
+
 /// The hash of a pod's template, if the pod belongs to the workload. Its selector can also match the pods of a Job, or of another
 /// workload.
 fn template_of<'a>(pod: &'a Pod, workload: &Workload) -> Option<&'a String> {
     let hash = pod.labels().get(match workload.kind {
         ScaleTargetKind::Deployment => "pod-template-hash",
         ScaleTargetKind::StatefulSet => "controller-revision-hash",
-        ScaleTargetKind::Rollout => "rollouts-pod-template-hash",
+        ScaleTargetKind::Rollout => ROLLOUT_HASH,
     })?;
     let owner = match workload.kind {
         ScaleTargetKind::StatefulSet => workload.name.clone(),
@@ -87,6 +99,16 @@ mod tests {
         let templates = [ScaleTargetKind::Deployment, ScaleTargetKind::StatefulSet, ScaleTargetKind::Rollout]
             .map(|kind| summarize(&pods, &app(kind)).template.unwrap());
         assert_eq!(templates, ["a", "app-b", "c"]);
+    }
+
+    #[test]
+    fn a_blue_green_rollout_has_the_pods_of_all_its_revisions() {
+        assert_eq!(
+            of_all_revisions("app=a,rollouts-pod-template-hash=new,tier in (x,y)"),
+            "app=a,tier in (x,y)"
+        );
+        let pods = ["old", "old", "new", "new"].map(|hash| pod(ROLLOUT_HASH, hash, &format!("app-{hash}")));
+        assert_eq!(summarize(&pods, &app(ScaleTargetKind::Rollout)), Pods { template: None, running: 4 });
     }
 
     #[test]
