@@ -34,8 +34,8 @@ spec:
       name: thumbnails
     minReplicas: 0
     maxReplicas: 50
-    # One worker for every 100 unfinished jobs.
-    lagPerReplica: 100
+    # A job should wait for at most a minute until a worker takes it.
+    targetSeconds: 60
 ---
 apiVersion: apps/v1
 kind: Deployment

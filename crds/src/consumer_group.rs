@@ -65,9 +65,6 @@ use crate::{ClusterRef, Condition, DeletionPolicy, Scalar};
 #[x_kube(validation = Rule::new(
     "!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)"
 ).message("offsetReset.stopMembers needs autoscaling.targetRef"))]
-#[x_kube(validation = Rule::new(
-    "!has(self.autoscaling) || !has(self.autoscaling.targetSeconds) || !has(self.type) || self.type != 'Share'"
-).message("type: Share scales by autoscaling.lagPerReplica, not by targetSeconds"))]
 pub struct ConsumerGroupSpec {
     /// BrokerCluster that the group belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
@@ -232,8 +229,8 @@ pub struct GroupAutoscaling {
     /// idle. A share group has at most the brokers' group.share.max.size instead, by default 200.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_replicas: i32,
-    /// Seconds for which a record may wait. The operator measures the write rates and the members' speed, and
-    /// chooses the number of members from them. A share group needs lagPerReplica instead.
+    /// Seconds for which a record may wait, or a job for its worker. The operator measures the write rates and the
+    /// members' speed, and chooses the number of members from them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 86_400))]
     pub target_seconds: Option<i32>,
@@ -242,7 +239,8 @@ pub struct GroupAutoscaling {
     #[serde(default, skip_serializing_if = "is_unset")]
     #[schemars(range(min = 1))]
     pub lag_per_replica: i64,
-    /// Seconds for which fewer members must be sufficient before some are removed (default: 300).
+    /// Seconds for which fewer members must be sufficient before some are removed (default: 300). Without
+    /// this field, the members that targetSeconds has added only for a backlog leave when it has gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86_400))]
     pub stabilization_seconds: Option<i32>,
@@ -337,7 +335,7 @@ pub struct ConsumerGroupStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_target: Option<ScaleTarget>,
     /// Approximate records per second that one member can read, for autoscaling.targetSeconds. It is measured
-    /// while members have a backlog, and expires after four hours or with a new pod template.
+    /// while members have a backlog, and expires with a new pod template.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_capacity: Option<f64>,
     /// Further measurements for autoscaling.targetSeconds.
@@ -379,7 +377,7 @@ pub struct ScalingStatus {
     /// Approximate highest memberCapacity of the last day. It decides whether a Topic needs more partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub highest_capacity: Option<f64>,
-    /// Approximate highest records per second of the last day that each member has kept up with for five minutes.
+    /// Approximate highest records per second of the last day that each member has read without a backlog.
     /// A lower memberCapacity is a slowdown, and adds no partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub highest_sustained_rate: Option<f64>,

@@ -82,7 +82,7 @@ spec:
                     minimum: 0
                     type: integer
                   stabilizationSeconds:
-                    description: 'Seconds for which fewer members must be sufficient before some are removed (default: 300).'
+                    description: 'Seconds for which fewer members must be sufficient before some are removed (default: 300). Without this field, the members that targetSeconds has added only for a backlog leave when it has gone.'
                     format: int32
                     maximum: 86400
                     minimum: 0
@@ -106,7 +106,7 @@ spec:
                     - name
                     type: object
                   targetSeconds:
-                    description: Seconds for which a record may wait. The operator measures the write rates and the members' speed, and chooses the number of members from them. A share group needs lagPerReplica instead.
+                    description: Seconds for which a record may wait, or a job for its worker. The operator measures the write rates and the members' speed, and chooses the number of members from them.
                     format: int32
                     maximum: 86400
                     minimum: 10
@@ -267,8 +267,6 @@ spec:
               rule: '!has(self.deadLetterTopic) || (has(self.type) && self.type == ''Share'')'
             - message: offsetReset.stopMembers needs autoscaling.targetRef
               rule: '!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)'
-            - message: 'type: Share scales by autoscaling.lagPerReplica, not by targetSeconds'
-              rule: '!has(self.autoscaling) || !has(self.autoscaling.targetSeconds) || !has(self.type) || self.type != ''Share'''
           status:
             default:
               observedGeneration: -1
@@ -347,7 +345,7 @@ spec:
                   type: string
                 type: array
               memberCapacity:
-                description: Approximate records per second that one member can read, for autoscaling.targetSeconds. It is measured while members have a backlog, and expires after four hours or with a new pod template.
+                description: Approximate records per second that one member can read, for autoscaling.targetSeconds. It is measured while members have a backlog, and expires with a new pod template.
                 format: double
                 type: number
               members:
@@ -418,7 +416,7 @@ spec:
                     format: double
                     type: number
                   highestSustainedRate:
-                    description: Approximate highest records per second of the last day that each member has kept up with for five minutes. A lower memberCapacity is a slowdown, and adds no partitions.
+                    description: Approximate highest records per second of the last day that each member has read without a backlog. A lower memberCapacity is a slowdown, and adds no partitions.
                     format: double
                     type: number
                   lastBacklog:

@@ -24,7 +24,7 @@ mod members;
 #[cfg(test)]
 mod rules;
 
-use by_rate::{Cause, RateRule, Sizing};
+use by_rate::{Advice, Cause, RateRule, Sizing};
 use capacity::Capacity;
 use gain::Gain;
 use limit::Limit;
@@ -185,8 +185,8 @@ impl Recommendations {
         current: i32,
         now: Instant,
     ) -> i32 {
-        self.wanted = if let Some(seconds) = spec.target_seconds {
-            self.replicas_for_target(
+        let Advice { replicas: wanted, lasting, cause } = if let Some(seconds) = spec.target_seconds {
+            self.advice_for_target(
                 spec,
                 Duration::from_secs(seconds.unsigned_abs().into()),
                 group,
@@ -195,37 +195,43 @@ impl Recommendations {
             )
         } else {
             self.for_target = ForTarget::default();
-            members_for_lag(spec.lag_per_replica, group)
+            let replicas = members_for_lag(spec.lag_per_replica, group);
+            Advice { replicas, lasting: replicas, cause: Cause::Records }
         };
+        (self.wanted, self.for_target.cause) = (wanted, cause);
 
-        let replicas = self.stabilize(spec, group, current, self.wanted, now);
+        // By default, the members of a catch-up leave without waiting for the window.
+        let remembered = if spec.stabilization_seconds.is_some() { wanted } else { lasting };
+        let largest = self.stabilize(spec, current, remembered, now).max(wanted);
+        let replicas = largest.min(self.useful_replicas(spec, group, current));
+        // The lag of a partition that cannot be observed is unknown, so that no member is removed.
+        let replicas =
+            if group.is_complete() { replicas } else { replicas.max(current.min(spec.max_replicas)) };
+
         self.is_held = false;
         *self.decided.insert(replicas)
     }
 
-    fn replicas_for_target(
+    fn advice_for_target(
         &mut self,
         spec: &GroupAutoscaling,
         target: Duration,
         group: &GroupObservation,
         current: i32,
         now: Instant,
-    ) -> i32 {
+    ) -> Advice {
         let max = self.useful_replicas(spec, group, current);
-        let ForTarget { rule, cause, capacity, per_pod, limit, .. } = &mut self.for_target;
+        let ForTarget { rule, capacity, per_pod, limit, .. } = &mut self.for_target;
         // The workload has another size if it was stopped for a reset, or scaled by another client.
         let (replicas, per_pod) = (self.decided.unwrap_or(current), per_pod.get());
-        rule.resize(replicas, now);
+        rule.resize(replicas, group.members / per_pod, now);
 
         self.measurements.sample(group, now);
         let (measurements, busy) = (&self.measurements, Vec::from_iter(self.measurements.busy_members()));
         self.gain.measure(measurements, &busy, now);
         capacity.measure(&busy, now);
-
-        let is_steady = !rule.is_settling(now) && measurements.knows_write_rates();
-        if is_steady && replicas > 0 && busy.is_empty() && measurements.longest_wait(now) < target / 2 {
-            let members = f64::from(replicas.saturating_mul(per_pod).max(group.members));
-            capacity.keep_up(measurements.write_rate() / members, measurements.kept_up_rate() / members, now);
+        if let Some(speed) = measurements.proven_speed().filter(|_| busy.is_empty()) {
+            capacity.keep_up(speed, now);
         }
 
         let (no_gain, since_growth) = (self.gain.missing.as_ref(), measurements.grown_at.map(|at| now - at));
@@ -241,46 +247,45 @@ impl Recommendations {
             now,
         };
         limit.update(&sizing, current, spec.max_replicas);
-        let (wanted, reason) = rule.recommend(&sizing, max);
-        *cause = reason;
-        wanted
+        rule.recommend(&sizing, max)
     }
 
     /// Why the last result differs from `current`.
     pub(crate) fn explain(&self, spec: &GroupAutoscaling, group: &GroupObservation, current: i32) -> String {
         let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
-        let ForTarget { rule, cause, capacity, per_pod, .. } = &self.for_target;
-        let (records, written) = (group.unread_records(), per_second(self.measurements.write_rate()));
+        let ForTarget { rule, cause, per_pod, .. } = &self.for_target;
+        let written = self.measurements.risen_write_rate().unwrap_or_else(|| self.measurements.write_rate());
+        let (records, written) = (group.unread_records(), per_second(written));
         let useful = self.useful_replicas(spec, group, current);
 
-        match (spec.target_seconds, cause, capacity.latest()) {
+        match (spec.target_seconds, *cause) {
             _ if current < min && self.wanted < min => format!("minReplicas is {min}"),
             _ if current > max && useful == max => format!("maxReplicas is {max}"),
-            _ if current > useful && per_pod.get() > 1 => {
+            _ if current > useful && per_pod.get() > 1 && group.share.is_none() => {
                 format!("each pod has {} members, and further members would get no partition", per_pod.get())
             }
             _ if current > useful && group.share.is_none() => {
                 "further members would get no partition".to_owned()
             }
-            (None, ..) | (_, Cause::Records, _) => {
+            (None, _) | (_, Cause::Records) => {
                 format!("{records} records wait in {} partitions", group.counted().count())
             }
             _ if self.decided == Some(rule.replicas()) => {
                 "that is the size that autoscaling had chosen".to_owned()
             }
-            (_, Cause::Rates, Some(capacity)) => {
+            (_, Cause::Rates(capacity)) => {
                 format!(
                     "{written} are written, a member reads {}, and {records} records wait",
                     per_second(capacity)
                 )
             }
-            (Some(seconds), Cause::LongPoll, _) => {
+            (Some(seconds), Cause::LongPoll) => {
                 format!("{records} records wait, and no member has committed for more than {seconds} seconds")
             }
-            (Some(seconds), Cause::Unmeasured, _) => {
+            (Some(seconds), Cause::Unmeasured) => {
                 format!("records wait for more than {seconds} seconds, and the members' speed is not known")
             }
-            (_, Cause::Probe, _) => format!(
+            (_, Cause::Probe) => format!(
                 "the members keep up with {written}, and only a backlog can show how much more they could read"
             ),
             _ => "a measurement within the last stabilizationSeconds has asked for this size".to_owned(),
@@ -293,7 +298,9 @@ impl Recommendations {
         let (max, current) = (spec.max_replicas, current.min(spec.max_replicas));
         if let Some(share) = &group.share {
             // The brokers would refuse further members.
-            return share.members_max.unwrap_or(max).min(max);
+            return share
+                .members_max
+                .map_or(max, |members| (members / self.for_target.per_pod.get()).max(1).min(max));
         }
         let (min, per_pod) = (spec.min_replicas.unwrap_or(1), self.for_target.per_pod.get());
         match group.partitions.map(|partitions| replicas_for(partitions, per_pod).max(min.min(partitions))) {
@@ -312,15 +319,8 @@ impl Recommendations {
         replicas
     }
 
-    /// Applies the limits and the stabilization window to a recommendation.
-    pub(crate) fn stabilize(
-        &mut self,
-        spec: &GroupAutoscaling,
-        group: &GroupObservation,
-        current: i32,
-        wanted: i32,
-        now: Instant,
-    ) -> i32 {
+    /// Adds a recommendation to the stabilization window, and returns the window's largest one within the limits.
+    fn stabilize(&mut self, spec: &GroupAutoscaling, current: i32, wanted: i32, now: Instant) -> i32 {
         let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
         if self.window.is_empty() {
             self.window.push_back((now, current.clamp(min, max)));
@@ -337,10 +337,7 @@ impl Recommendations {
             self.window.pop_front();
         }
 
-        let largest = self.window.front().map_or(wanted, |(_, largest)| *largest);
-        let replicas = largest.min(self.useful_replicas(spec, group, current));
-        // The lag of a partition that cannot be observed is unknown, so that no member is removed.
-        if group.is_complete() { replicas } else { replicas.max(current.min(max)) }
+        self.window.front().map_or(wanted, |(_, largest)| *largest)
     }
 }
 

@@ -172,9 +172,6 @@ fn autoscaling_error(spec: &ConsumerGroupSpec) -> Option<&'static str> {
     }
 
     match (autoscaling.target_seconds, autoscaling.lag_per_replica) {
-        (Some(_), _) if spec.type_ == Some(GroupType::Share) => {
-            Some("type: Share scales by autoscaling.lagPerReplica, not by targetSeconds")
-        }
         (Some(10..), 0) | (None, 1..) => None,
         _ => Some("autoscaling needs either a targetSeconds of at least 10 or a positive lagPerReplica"),
     }

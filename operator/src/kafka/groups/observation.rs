@@ -73,7 +73,7 @@ pub(crate) struct GroupObservation {
     pub reads_promoted: bool,
 }
 
-/// What the cluster allows a share group.
+/// What the cluster allows a share group, and what its workers do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ShareSupport {
     /// Whether `share.version` is on.
@@ -86,6 +86,10 @@ pub(crate) struct ShareSupport {
     pub dead_letter_prefix: String,
     /// `None` if the query names no dead-letter topic.
     pub dead_letters: Option<DeadLetterTopic>,
+    /// The jobs that run, or pause before a retry; `None` unless all brokers report them.
+    pub started_jobs: Option<i64>,
+    /// Such workers are no members. Each broker joins once for all of them.
+    pub has_http_workers: bool,
 }
 
 /// Whether the brokers can write dead letters to a topic (KIP-1191).

@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use millrace_client::{
     Admin, ClientError, CommittedOffset, ConfigResource, DescribeConfigsOptions, ResourceKind,
-    ShareGroupOffsets, TopicPartition,
+    ShareGroupOffsets, Target, TopicPartition,
 };
 use millrace_metadata::config::DEAD_LETTER_ENABLE;
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
 use millrace_protocol::messages::group_topics::GroupTopic;
 
 use super::observation::{DeadLetterTopic, GroupObservation, GroupQuery, ShareState, ShareSupport};
-use super::{Descriptions, PartitionCounts, found, ids, observation, result_of};
+use super::{Descriptions, Found, PartitionCounts, found, ids, observation, result_of};
 use crate::kafka::configs::Configs;
 use crate::kafka::topics::{self, single_result};
 
@@ -22,8 +24,10 @@ const DEAD_LETTERS_LEVEL: i16 = 2;
 const MEMBERS_MAX: &str = "group.share.max.size";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const DEAD_LETTER_AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
-/// All brokers are asked for lost jobs, and one that hangs must not delay the poll for long.
-const LOSSES_TIMEOUT: Duration = Duration::from_secs(2);
+/// The client id with which a broker joins a queue for its HTTP workers.
+const HTTP_CLIENT: &str = "http";
+/// All brokers are asked for lost and started jobs, and one that hangs must not delay the poll for long.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The responses for all share groups of one poll.
 #[derive(Default)]
@@ -35,6 +39,7 @@ pub(super) struct ShareGroups {
     /// `None` for a topic that does not exist.
     dead_letter_topics: BTreeMap<String, Result<Option<Configs>, ClientError>>,
     endangered: BTreeMap<String, Vec<GroupTopic>>,
+    started_jobs: Option<BTreeMap<String, i64>>,
 }
 
 impl ShareGroups {
@@ -50,14 +55,15 @@ impl ShareGroups {
             return Ok(Self::default());
         }
         let targets = BTreeSet::from_iter(queries.iter().filter_map(|query| query.dead_letter_topic.clone()));
-        let (broker_configs, groups, offsets, dead_letter_topics, endangered) = tokio::join!(
+        let (broker_configs, groups, offsets, dead_letter_topics, endangered, started_jobs) = tokio::join!(
             broker_configs(admin),
             admin.describe_share_groups(ids.clone()),
             // For all partitions, because Kafka reports a named partition in the same way whether it has no state or its
             // coordinator is unavailable.
             admin.describe_share_group_offsets(ids.clone()),
             topics::configs(admin, Vec::from_iter(targets)),
-            endangered_topics(admin, ids)
+            endangered_topics(admin, ids),
+            tokio::time::timeout(REPORTS_TIMEOUT, started_jobs(admin))
         );
         let groups = groups.into_iter().map(|(id, group)| (id, found(group.map(|it| it.description))));
         Ok(Self {
@@ -67,6 +73,7 @@ impl ShareGroups {
             offsets: offsets.into_iter().collect(),
             dead_letter_topics,
             endangered,
+            started_jobs: started_jobs.ok().flatten(),
         })
     }
 
@@ -75,13 +82,20 @@ impl ShareGroups {
         query: &GroupQuery,
         counts: &PartitionCounts,
     ) -> Result<GroupObservation, ClientError> {
-        let (group, offsets) = match self.level {
+        let (group, offsets): (Found, ShareGroupOffsets) = match self.level {
             0 => Default::default(),
             _ => (result_of(&self.groups, &query.group)?, result_of(&self.offsets, &query.group)?),
         };
         let starts = offsets.iter().map(|(partition, offset)| {
             (partition.clone(), offset.clone().map(|offset| offset.start_offset.map(CommittedOffset::at)))
         });
+        let started_jobs =
+            self.started_jobs.as_ref().map(|jobs| jobs.get(&query.group).copied().unwrap_or(0));
+        let members = group.description().map_or(&[][..], |group| &group.members);
+        // A broker leaves the group while all of its HTTP workers run a job.
+        let has_http_workers = members.iter().any(|member| member.client_id == HTTP_CLIENT)
+            || members.is_empty() && started_jobs > Some(0);
+
         let mut seen = observation(query, group, starts.collect(), counts);
         for (partition, position) in &mut seen.positions {
             position.share = Some(match offsets.get(partition) {
@@ -100,6 +114,8 @@ impl ShareGroups {
                 .as_deref()
                 .map(|name| self.dead_letters(name))
                 .transpose()?,
+            started_jobs,
+            has_http_workers,
         });
         Ok(seen)
     }
@@ -127,7 +143,7 @@ impl ShareGroups {
 /// By queue: the topics with jobs at risk, which its coordinator knows, or with jobs that their leaders have found deleted in the
 /// last day. Kafka reports neither.
 async fn endangered_topics(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, Vec<GroupTopic>> {
-    let all_brokers = admin.within(LOSSES_TIMEOUT);
+    let all_brokers = admin.within(REPORTS_TIMEOUT);
     let (risks, problems) = tokio::join!(admin.list_group_topics(ids), all_brokers.list_queue_problems());
     let risks = risks.into_iter().flatten().filter_map(|(id, topics)| Some((id, topics.ok()??)));
     let mut queues = BTreeMap::from_iter(risks.filter(|(_, topics)| !topics.is_empty()));
@@ -144,6 +160,21 @@ async fn endangered_topics(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, 
     // The brokers answer in any order, and a settled status must not change.
     queues.values_mut().for_each(|topics| topics.sort_by(|one, other| one.name.cmp(&other.name)));
     queues
+}
+
+/// By queue: the jobs that run, or pause before a retry. `None` unless all brokers report them, which Kafka does not.
+async fn started_jobs(admin: &Admin) -> Option<BTreeMap<String, i64>> {
+    let brokers = admin.describe_cluster().await.ok()?.brokers;
+    let request = DescribeShareGroupOffsetsRequest { include_jobs: true, ..Default::default() };
+    let requests =
+        brokers.iter().map(|broker| admin.client().send(Target::Broker(broker.id), request.clone()));
+    let reports = try_join_all(requests).await.ok()?;
+
+    let mut queues = BTreeMap::new();
+    for jobs in reports.iter().flat_map(|report| &report.active_jobs) {
+        *queues.entry(jobs.group_id.clone()).or_default() += jobs.running + jobs.retrying;
+    }
+    reports.iter().all(|report| report.has_jobs).then_some(queues)
 }
 
 /// The configs of a random broker, so that one that does not respond delays only some polls. Empty without the permission.

@@ -1,9 +1,10 @@
 //! The rule of `targetSeconds`. A group grows only if a member is about to miss the target, and shrinks only if fewer members
-//! would have time to spare. Between these two, its size stays.
+//! would have time to spare. Between these two, its size stays. A queue is a group whose members share all partitions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use millrace_client::TopicPartition;
 use millrace_crds::NoGain;
 
 use super::capacity::Capacity;
@@ -18,25 +19,36 @@ const CATCH_UP_SECONDS: f64 = 300.0;
 const CATCH_UP_MIN: Duration = Duration::from_secs(30);
 /// How far a backlog is projected, because new members need time to start.
 const LEAD_SECONDS: f64 = 60.0;
+/// A group grows if a backlog is about to take this part of the target.
+const ALARM: f64 = 1.0 / 3.0;
 /// The time for new members to start, rebalance and warm up.
 const SETTLING: Duration = Duration::from_secs(105);
 /// More members are not worth it if they relieve the busiest member by less than this part of its capacity.
 const RELIEF_MIN: f64 = 0.1;
 
 /// Why the rule recommends a size.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) enum Cause {
     #[default]
     Unchanged,
     /// There are records but no members, or members but no records.
     Records,
-    Rates,
+    /// With the capacity of a member.
+    Rates(f64),
     /// Records are late, and the members cannot be measured.
     Unmeasured,
     /// No member has committed for longer than the target.
     LongPoll,
     /// The group tries fewer members, because only a backlog can show their capacity.
     Probe,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Advice {
+    pub(super) replicas: i32,
+    /// The part of the replicas that the load still needs when the backlog has gone.
+    pub(super) lasting: i32,
+    pub(super) cause: Cause,
 }
 
 /// What is known about a group at one moment.
@@ -61,18 +73,25 @@ pub(super) struct RateRule {
     replicas: i32,
     changed_at: Option<Instant>,
     has_grown: bool,
+    /// When the replicas were requested that have yet to join, and how long the previous ones have taken.
+    requested_at: Option<Instant>,
+    start_time: Duration,
     /// Whether a replica was added because of a long poll. A member that hangs or commits rarely looks the same, so only a commit
     /// during a backlog resets this flag.
     has_grown_for_poll: bool,
 }
 
 impl RateRule {
-    /// Records the size that autoscaling last chose.
-    pub(super) fn resize(&mut self, replicas: i32, now: Instant) {
+    /// Records the size that autoscaling last chose, and how many of these replicas have joined.
+    pub(super) fn resize(&mut self, replicas: i32, joined: i32, now: Instant) {
         if replicas != self.replicas {
+            self.requested_at = (replicas > joined).then_some(now);
             self.has_grown = (1..replicas).contains(&self.replicas);
             self.changed_at = Some(now);
             self.replicas = replicas;
+        }
+        if let Some(requested_at) = self.requested_at.take_if(|_| joined >= replicas) {
+            self.start_time = now - requested_at;
         }
     }
 
@@ -80,49 +99,93 @@ impl RateRule {
         self.replicas
     }
 
-    pub(super) fn is_settling(&self, now: Instant) -> bool {
+    fn is_settling(&self, now: Instant) -> bool {
         self.changed_at.is_some_and(|changed_at| now - changed_at < SETTLING)
     }
 
     /// How many replicas the group should have. It does not grow beyond `max`.
-    pub(super) fn recommend(&mut self, sizing: &Sizing<'_>, max: i32) -> (i32, Cause) {
-        let Sizing { target, group, measurements, now, .. } = *sizing;
+    pub(super) fn recommend(&mut self, sizing: &Sizing<'_>, max: i32) -> Advice {
+        let lasting = sizing.replicas_to_keep(max);
+        let (replicas, cause) = self.choose(sizing, lasting, max);
+        Advice { replicas, lasting: lasting.unwrap_or(replicas).min(replicas), cause }
+    }
+
+    fn choose(&mut self, sizing: &Sizing<'_>, lasting: Option<i32>, max: i32) -> (i32, Cause) {
+        let Sizing { target, group, measurements, capacity, now, .. } = *sizing;
         let (current, is_settling) = (self.replicas, self.is_settling(now));
         let awaits_members = is_settling && self.has_grown;
+        let (is_queue, loads) = (group.share.is_some(), || measurements.partitions.values());
+        self.has_grown_for_poll &= !loads().any(|load| load.advances_in_backlog(now));
+
+        // A worker needs a job of its own.
+        let jobs = i32::try_from(group.unread_records()).ok().filter(|_| is_queue);
+        let most = jobs.map_or(max, |jobs| sizing.replicas_for(jobs).min(max));
+        let grown = |replicas: i32| replicas.min(most).max(current);
+
+        // A measurement continues while new pods start, so slow pods are requested before it is complete.
+        let busy = Vec::from_iter(measurements.members_measured_within(self.start_time));
+        let guess = busy.iter().map(BusyMember::speed_min).sum::<f64>() / busy.len() as f64;
+        let expected = capacity.expected().or((!busy.is_empty()).then_some(guess));
 
         // After partitions are added, one member can get two busy partitions, so the group may grow before it has a backlog.
-        let may_grow = sizing.since_growth.is_some_and(|time| time < SETTLING)
-            || !awaits_members && sizing.busy.iter().any(|member| may_miss(target, member));
+        let may_grow = |capacity| {
+            self.is_outrun(sizing, capacity)
+                || sizing.since_growth.is_some_and(|time| time < SETTLING)
+                || is_queue && self.requested_at.is_none() && measurements.longest_wait(now) > target / 2
+                || !awaits_members
+                    && busy.iter().any(|member| may_miss(target, member.lag, member.write_rate, member.speed))
+        };
 
-        let loads = || measurements.partitions.values();
         let is_late = measurements.longest_wait(now) > target;
         // The group does not grow if only one member stops committing, because a rebalance would make the others wait for that
         // member.
-        let is_in_long_poll = is_late && measurements.silence(now) > target && !awaits_members;
-        self.has_grown_for_poll &= !loads().any(|load| load.advances_in_backlog(now));
+        let is_in_long_poll = is_late && measurements.silence(now) > target && !awaits_members && !is_queue;
 
-        // Consumers that choose their partitions themselves, or keep rebalancing, give no measurement.
-        let is_measured = sizing.capacity.age(now).is_some_and(|age| age < SETTLING);
-        let is_too_slow = loads().any(|load| load.is_late_in_backlog(target, now));
+        // Long jobs give no measurement, and neither do consumers that choose their partitions themselves or keep rebalancing.
+        let is_measured = capacity.age(now).is_some_and(|age| age < SETTLING);
+        let is_too_slow = if is_queue {
+            is_late && !awaits_members && self.requested_at.is_none()
+        } else {
+            !is_settling && loads().any(|load| load.is_late_in_backlog(target, now))
+        };
+        // A queue keeps its busy workers, also beyond the chosen size.
+        let running = if is_queue { sizing.replicas_for(group.members).max(current) } else { current };
 
-        let time_left =
-            |load: &PartitionLoad| target.saturating_sub(load.wait(now)).max(CATCH_UP_MIN).as_secs_f64();
-        match sizing.capacity.latest() {
-            _ if current == 0 => (i32::from(group.unread_records() > 0), Cause::Records),
-            Some(capacity) if may_grow => {
-                (sizing.replicas_needed(capacity, max, time_left).max(current), Cause::Rates)
+        match expected {
+            _ if current == 0 && group.unread_records() == 0 => (0, Cause::Records),
+            Some(capacity) if may_grow(capacity) => {
+                (grown(sizing.replicas_to_grow(capacity, max)), Cause::Rates(capacity))
             }
+            _ if current == 0 => (1, Cause::Records),
             _ if is_in_long_poll && !self.has_grown_for_poll && current < max => {
                 self.has_grown_for_poll = true;
                 (current + 1, Cause::LongPoll)
             }
+            _ if is_too_slow && !is_measured => (grown(running * 2), Cause::Unmeasured),
             _ if is_settling || !measurements.knows_write_rates() => (current, Cause::Unchanged),
-            _ if is_too_slow && !is_measured => ((current * 2).min(max).max(current), Cause::Unmeasured),
-            _ if is_late => (current, Cause::Unchanged),
-            _ if group.unread_records() == 0 && measurements.write_rate() == 0.0 => (0, Cause::Records),
-            Some(capacity) => (sizing.replicas_to_keep(capacity, max).min(current), Cause::Rates),
-            None => (next_smaller(current, sizing.replicas_for(group.partitions.unwrap_or(0))), Cause::Probe),
+            _ if measurements.longest_recent_wait(now) > target => (current, Cause::Unchanged),
+            _ => match (lasting, expected) {
+                (Some(0), _) => (0, Cause::Records),
+                (Some(lasting), Some(capacity)) => (lasting.min(current), Cause::Rates(capacity)),
+                _ => {
+                    let partitions = group.partitions.filter(|_| !is_queue).unwrap_or(0);
+                    (next_smaller(current, sizing.replicas_for(partitions)), Cause::Probe)
+                }
+            },
         }
+    }
+
+    /// Whether the requested replicas are about to miss the target together, although no member has shown a backlog yet.
+    fn is_outrun(&self, sizing: &Sizing<'_>, capacity: f64) -> bool {
+        let Sizing { target, group, measurements, now, .. } = *sizing;
+        // Otherwise a lag can also mean that the members commit rarely, or that a partition has stalled.
+        let is_waking = self.replicas == 0 || group.members == 0 && self.is_settling(now);
+        let lag = (is_waking || group.share.is_some()).then(|| measurements.lag());
+        let risen = measurements.risen_write_rate();
+
+        let speed = capacity * f64::from(self.replicas.saturating_mul(sizing.per_pod));
+        lag.or(risen).is_some()
+            && may_miss(target, lag.unwrap_or(0.0), risen.unwrap_or_else(|| measurements.write_rate()), speed)
     }
 }
 
@@ -131,37 +194,60 @@ impl Sizing<'_> {
         super::replicas_for(members, self.per_pod)
     }
 
-    /// `seconds` is the time that is allowed for a partition's backlog.
-    pub(super) fn replicas_needed(
-        &self,
-        capacity: f64,
-        max: i32,
-        seconds: impl Fn(&PartitionLoad) -> f64,
-    ) -> i32 {
-        self.fewest_replicas(capacity, max, |_, load| {
-            speed_needed(self.target, load.lag(), load.write_rate(), seconds(load))
+    /// The size that works off the backlog in `seconds`.
+    pub(super) fn replicas_needed(&self, capacity: f64, max: i32, seconds: f64) -> i32 {
+        self.fewest_replicas(capacity, max, |load, rate| speed_needed(self.target, load.lag(), rate, seconds))
+    }
+
+    /// The size that reads each record within the target, although the backlog grows until the new members have started.
+    fn replicas_to_grow(&self, capacity: f64, max: i32) -> i32 {
+        let total = self.measurements.risen_write_rate().unwrap_or_else(|| self.measurements.write_rate());
+        let unread_part = (1.0 - capacity * f64::from(self.group.members) / total).max(0.0);
+        self.fewest_replicas(capacity, max, |load, rate| {
+            let time_left = self.target.saturating_sub(load.wait(self.now)).max(CATCH_UP_MIN);
+            let lag = load.lag() + rate * unread_part * LEAD_SECONDS;
+            speed_needed(self.target, lag, rate, time_left.as_secs_f64())
         })
     }
 
-    /// The size of a group whose records are in time. With few records, some partitions always look busier by chance, and would
-    /// keep the members that a backlog has brought.
-    fn replicas_to_keep(&self, capacity: f64, max: i32) -> i32 {
+    /// The size of a group whose records are in time; `None` until the load and the capacity are measured.
+    fn replicas_to_keep(&self, max: i32) -> Option<i32> {
+        if !self.measurements.knows_write_rates() {
+            return None;
+        }
+        if self.group.unread_records() == 0 && self.measurements.write_rate() == 0.0 {
+            return Some(0);
+        }
         let seconds = CATCH_UP_SECONDS.max(self.target.as_secs_f64() / 2.0);
-        let topics = self.measurements.write_rates();
-        let averages = BTreeMap::from_iter(topics.iter().map(|(topic, rates)| (&**topic, rates.average())));
-        self.fewest_replicas(capacity, max, |topic, load| {
-            speed_needed(self.target, load.lag(), load.write_rate_without_chance(averages[topic]), seconds)
+        Some(self.replicas_needed(self.capacity.recent(self.now)?, max, seconds))
+    }
+
+    /// Each partition with its current write rate. With few records, some partitions always look busier by chance, which must
+    /// not add or keep members.
+    fn write_rates(&self) -> impl Iterator<Item = (&TopicPartition, &PartitionLoad, f64)> {
+        let measurements = self.measurements;
+        let rise = measurements.risen_write_rate().map_or(1.0, |rate| rate / measurements.write_rate());
+        let topics = measurements.write_rates().into_iter();
+        let averages = BTreeMap::from_iter(topics.map(|(topic, rates)| (topic, rates.average())));
+        measurements.partitions.iter().map(move |(partition, load)| {
+            (partition, load, load.write_rate_without_chance(averages[&partition.topic]) * rise)
         })
     }
 
     /// The fewest replicas with which one member could read its share of the busiest partitions, because any member may get those
-    /// partitions. If no number suffices, it is the smallest number that helps most.
-    fn fewest_replicas(&self, capacity: f64, max: i32, speed: impl Fn(&str, &PartitionLoad) -> f64) -> i32 {
+    /// partitions. If no number suffices, it is the smallest number that helps most. `speed` gets a partition and its write rate.
+    fn fewest_replicas(&self, capacity: f64, max: i32, speed: impl Fn(&PartitionLoad, f64) -> f64) -> i32 {
+        let needs =
+            self.write_rates().map(|(partition, load, rate)| (partition, speed(load, rate) / capacity));
+        if self.group.share.is_some() {
+            let workers = needs.map(|(_, workers)| workers).sum::<f64>().ceil() as i32;
+            return self.replicas_for(workers).min(max).max(1);
+        }
+
         let is_by_topic = self.group.assigns_by_topic();
         let mut pools = BTreeMap::<Option<&str>, Vec<f64>>::new();
-        for (partition, load) in &self.measurements.partitions {
-            let pool = pools.entry(is_by_topic.then_some(&partition.topic)).or_default();
-            pool.push((speed(&partition.topic, load) / capacity).min(1.0));
+        for (partition, members) in needs {
+            pools.entry(is_by_topic.then_some(&partition.topic)).or_default().push(members.min(1.0));
         }
         for pool in pools.values_mut() {
             pool.sort_by(|one, other| other.total_cmp(one));
@@ -184,10 +270,9 @@ impl Sizing<'_> {
     }
 }
 
-/// Whether a member's backlog will take more than half of the target by the time that new members could help.
-fn may_miss(target: Duration, member: &BusyMember) -> bool {
-    let lag = member.lag + (member.write_rate - member.speed) * LEAD_SECONDS;
-    lag > member.speed * target.as_secs_f64() / 2.0
+/// Whether a backlog will take too much of the target by the time that new members could help.
+fn may_miss(target: Duration, lag: f64, write_rate: f64, speed: f64) -> bool {
+    lag + (write_rate - speed) * LEAD_SECONDS > speed * target.as_secs_f64() * ALARM
 }
 
 /// The records per second at which a partition has to be read, to work off its backlog in `seconds`.

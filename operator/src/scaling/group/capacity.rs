@@ -9,16 +9,14 @@ use millrace_crds::ScalingStatus;
 use super::measure::BusyMember;
 use crate::kafka::monitor::Slowdown;
 
-/// The latest measurement expires after this time. Members that have become faster have no backlog, so only an attempt with fewer
-/// members can show their capacity.
+/// After this time, a group tries fewer members. Members that have become faster have no backlog, so only that attempt can show
+/// their capacity.
 const LATEST_LIFETIME: Duration = Duration::from_secs(4 * 3600);
 const PEAK_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// The minimum time between two values of a [`Peak`], which limits their number.
 const PEAK_INTERVAL: Duration = Duration::from_secs(3600);
 /// A capacity is out of date if the members keep up with this multiple of it.
 const OUTDATED: f64 = 1.5;
-/// The time for which members must keep up with a write rate before it counts. A write rate can briefly exceed their capacity.
-const KEPT_UP_WINDOW: Duration = Duration::from_secs(300);
 /// A measurement that lasts this long counts for the highest capacity, even if its backlog has not ended.
 const CONCLUSIVE: Duration = Duration::from_secs(90);
 /// If only slowdowns were measured, the members are assumed to have used this part of their capacity before.
@@ -57,8 +55,6 @@ pub(super) struct Capacity {
     measured: Peak,
     has_slowed_down: bool,
     kept_up: Peak,
-    /// When the members began to keep up, and the sum and the number of the write rates since then.
-    keeping_up: Option<(Instant, f64, u32)>,
     /// The capacity of the members that a rollout has replaced.
     before_rollout: Peak,
 }
@@ -87,13 +83,11 @@ impl Capacity {
     }
 
     pub(super) fn measure(&mut self, busy: &[BusyMember], now: Instant) {
-        self.latest.take_if(|(_, measured_at)| now - *measured_at > LATEST_LIFETIME);
         self.measured.expire(now);
         self.kept_up.expire(now);
         self.before_rollout.expire(now);
 
         if !busy.is_empty() {
-            self.keeping_up = None;
             let average =
                 |speed: fn(&BusyMember) -> f64| busy.iter().map(speed).sum::<f64>() / busy.len() as f64;
             self.latest = Some((average(|member| member.speed), now));
@@ -109,20 +103,24 @@ impl Capacity {
         }
     }
 
-    /// Records a sample in which the members have no backlog. For each member, `written` records per second arrive, and at least
-    /// `read` records per second are read.
-    pub(super) fn keep_up(&mut self, written: f64, read: f64, now: Instant) {
-        self.latest.take_if(|(capacity, _)| read > *capacity * OUTDATED);
-
-        let (_, sum, count) = self.keeping_up.get_or_insert((now, 0.0, 0));
-        (*sum, *count) = (*sum + written, *count + 1);
-        if let Some((_, sum, count)) = self.keeping_up.take_if(|(since, ..)| now - *since >= KEPT_UP_WINDOW) {
-            self.kept_up.add(sum / f64::from(count), now);
-        }
+    /// Records that each member has read at least this many records per second, without a backlog.
+    pub(super) fn keep_up(&mut self, speed: f64, now: Instant) {
+        self.latest.take_if(|(capacity, _)| speed > *capacity * OUTDATED);
+        self.kept_up.add(speed, now);
     }
 
     pub(super) fn latest(&self) -> Option<f64> {
         self.latest.map(|(capacity, _)| capacity)
+    }
+
+    /// The capacity that may add replicas. Until a new version is measured, that of the old one is the best guess.
+    pub(super) fn expected(&self) -> Option<f64> {
+        self.latest().or_else(|| Some(self.before_rollout()?.max(self.kept_up().unwrap_or(0.0))))
+    }
+
+    /// The capacity that may remove replicas.
+    pub(super) fn recent(&self, now: Instant) -> Option<f64> {
+        self.latest().filter(|_| self.age(now) <= Some(LATEST_LIFETIME))
     }
 
     pub(super) fn age(&self, now: Instant) -> Option<Duration> {

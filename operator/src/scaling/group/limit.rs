@@ -93,8 +93,7 @@ impl Limit {
             }
         }
 
-        let wait =
-            measurements.partitions.values().map(|load| load.recent_wait(now)).max().unwrap_or_default();
+        let wait = measurements.longest_recent_wait(now);
         let Some(problem) = self.find(sizing, wait > sizing.target, replicas, max_replicas) else {
             let is_in_time = measurements.knows_write_rates() && wait < sizing.target / 2;
             self.shown.take_if(|shown| is_in_time || now - shown.confirmed_at >= LIFETIME);
@@ -133,8 +132,32 @@ impl Limit {
         if let Some(missing) = sizing.no_gain.filter(|missing| group.members >= missing.fewer_members) {
             return Some(Problem::new(NO_GAIN, super::explain_no_gain(missing)));
         }
+        if group.share.is_some() {
+            return overloaded_queue(sizing, capacity, max_replicas);
+        }
         overload(sizing, capacity, replicas, max_replicas)
     }
+}
+
+/// The highest number of replicas, and the setting that decides it.
+fn replicas_max(sizing: &Sizing<'_>, max_replicas: i32) -> (i32, String) {
+    match sizing.group.share.as_ref().and_then(|share| share.members_max) {
+        Some(members) if members / sizing.per_pod < max_replicas => {
+            (members / sizing.per_pod, format!("the brokers' group.share.max.size is {members}"))
+        }
+        _ => (max_replicas, format!("maxReplicas is {max_replicas}")),
+    }
+}
+
+/// The partitions of a queue do not limit its workers.
+fn overloaded_queue(sizing: &Sizing<'_>, capacity: f64, max_replicas: i32) -> Option<Problem> {
+    let (needed, (max, setting)) =
+        (sizing.replicas_needed(capacity, i32::MAX, RECOVERY_SECONDS), replicas_max(sizing, max_replicas));
+    let (load, each, backlog) =
+        (per_second(sizing.measurements.write_rate()), per_second(capacity), sizing.measurements.lag());
+    let message =
+        format!("needs {needed} replicas for {load} at {each} each, with {backlog} waiting; {setting}");
+    (needed > max).then(|| Problem::new(MAX_REPLICAS, message))
 }
 
 /// The limit of a group whose members are each as fast as they can be.
@@ -182,7 +205,7 @@ fn overload(sizing: &Sizing<'_>, capacity: f64, replicas: i32, max_replicas: i32
     let load = format!("{} at {each} each", per_second(topics.values().map(WriteRates::total).sum()));
 
     let useful =
-        sizing.replicas_needed(capacity, sizing.replicas_for(sizing.group.partitions?), |_| RECOVERY_SECONDS);
+        sizing.replicas_needed(capacity, sizing.replicas_for(sizing.group.partitions?), RECOVERY_SECONDS);
     if useful > max_replicas {
         let (needed, more) = if lacks_partitions {
             (sizing.replicas_for(members).max(useful), format!(", and {topic} has {partitions} partitions"))
@@ -234,12 +257,12 @@ fn unmeasured(sizing: &Sizing<'_>, replicas: i32, max_replicas: i32) -> Option<P
     let is_late = |load: &PartitionLoad| load.is_late_in_backlog(sizing.target, sizing.now);
     let partitions =
         sizing.group.partitions.filter(|_| sizing.measurements.partitions.values().any(is_late))?;
-    if replicas >= sizing.replicas_for(partitions) {
+    if sizing.group.share.is_none() && replicas >= sizing.replicas_for(partitions) {
         return Some(Problem::new(
             PARTITIONS,
             format!("{UNMEASURED}; each of the {partitions} partitions has a member"),
         ));
     }
-    (replicas >= max_replicas)
-        .then(|| Problem::new(MAX_REPLICAS, format!("{UNMEASURED}; maxReplicas is {max_replicas}")))
+    let (max, setting) = replicas_max(sizing, max_replicas);
+    (replicas >= max).then(|| Problem::new(MAX_REPLICAS, format!("{UNMEASURED}; {setting}")))
 }

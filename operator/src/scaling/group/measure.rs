@@ -1,21 +1,32 @@
 //! Measures how fast a group's partitions are written, and how fast its members read while they have a backlog. Only offsets
 //! count, and the timestamps of records play no part.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_client::TopicPartition;
 
-use crate::kafka::groups::{GroupObservation, STABLE};
+use crate::kafka::groups::{GroupObservation, Position, STABLE};
 use crate::kafka::monitor::WriteRates;
 use crate::kafka::topics::count;
 
 /// The time over which a write rate is measured.
 const WRITE_WINDOW: Duration = Duration::from_secs(60);
+/// A rise of the write rate must last for three polls, so that a single batch does not look like one.
+const RISE_WINDOW: Duration = Duration::from_secs(14);
+/// A reconcile between two polls repeats the last observation, which would look like a pause of the producers.
+const RISE_INTERVAL_MIN: Duration = Duration::from_secs(4);
+/// A write rate has risen if it is this multiple of its average.
+const RISE_MIN: f64 = 1.25;
 /// The time over which a member's speed is measured. A commit is seen up to one poll late, so a short time is inexact.
 const SPEED_WINDOW: Duration = Duration::from_secs(120);
 const SPEED_WINDOW_MIN: Duration = Duration::from_secs(30);
+/// Two polls give a first guess of a member's speed.
+const GUESS_WINDOW_MIN: Duration = Duration::from_secs(10);
+/// Long jobs are measured for up to this time.
+const JOB_WINDOW_MAX: Duration = Duration::from_secs(3600);
 /// A read rate must be measured for at least this long before it is used to add partitions.
 pub(super) const RATE_WINDOW_MIN: Duration = Duration::from_secs(60);
 /// The time between two polls of the monitor.
@@ -46,9 +57,12 @@ impl Samples {
         self.0.front().zip(self.0.back()).map_or(Duration::ZERO, |((first, _), (last, _))| *last - *first)
     }
 
+    fn growth(&self) -> f64 {
+        self.0.front().zip(self.last()).map_or(0, |((_, first), last)| last - first) as f64
+    }
+
     fn per_second(&self) -> f64 {
-        let growth = self.0.front().zip(self.last()).map_or(0, |((_, first), last)| last - first);
-        growth as f64 / self.span().max(SAMPLE_INTERVAL_MIN).as_secs_f64()
+        self.growth() / self.span().max(SAMPLE_INTERVAL_MIN).as_secs_f64()
     }
 
     /// Whether the next sample is much later than the earlier ones were.
@@ -64,8 +78,12 @@ pub(super) struct PartitionLoad {
     ends: Samples,
     /// The first offset that the group has not committed.
     next: i64,
+    /// The jobs of a queue that run, or pause before a retry. They do not wait for a worker.
+    started: i64,
     /// The records that were committed since the previous sample.
     advance: i64,
+    /// When the oldest of these records was first seen.
+    advance_seen_at: Option<Instant>,
     /// An end offset that the group has yet to reach, and when it was seen.
     awaited: (Instant, i64),
     /// How long the previous such offset has waited.
@@ -78,14 +96,14 @@ impl PartitionLoad {
         self.ends.per_second()
     }
 
-    /// The topic's `average` if the write rate is within three standard deviations of it, for records with random keys.
+    /// The topic's `average` if the write rate is within four standard deviations of it, for records with random keys.
     pub(super) fn write_rate_without_chance(&self, average: f64) -> f64 {
         let deviation = (average / WRITE_WINDOW.as_secs_f64()).sqrt();
-        if (self.write_rate() - average).abs() <= 3.0 * deviation { average } else { self.write_rate() }
+        if (self.write_rate() - average).abs() <= 4.0 * deviation { average } else { self.write_rate() }
     }
 
     pub(super) fn lag(&self) -> f64 {
-        self.ends.last().map_or(0, |end| end - self.next) as f64
+        self.ends.last().map_or(0, |end| (end - self.next - self.started).max(0)) as f64
     }
 
     /// The oldest record without a commit has waited at least this long.
@@ -95,7 +113,7 @@ impl PartitionLoad {
 
     /// The longer of the current and the previous wait. Unlike [`Self::wait`], it does not keep returning to zero during a
     /// backlog.
-    pub(super) fn recent_wait(&self, now: Instant) -> Duration {
+    fn recent_wait(&self, now: Instant) -> Duration {
         self.wait(now).max(self.last_wait)
     }
 
@@ -105,7 +123,11 @@ impl PartitionLoad {
 
     /// A partition that does not advance may be stalled, and its member idle.
     pub(super) fn advances_in_backlog(&self, now: Instant) -> bool {
-        self.advance > 0 && self.ends.0.iter().any(|(at, end)| *end > self.next && now - *at >= BACKLOG_AGE)
+        self.advance > 0 && self.has_backlog(now)
+    }
+
+    fn has_backlog(&self, now: Instant) -> bool {
+        self.ends.0.iter().any(|(at, end)| *end > self.next + self.started && now - *at >= BACKLOG_AGE)
     }
 }
 
@@ -137,6 +159,11 @@ impl BusyMember {
 pub(super) struct Measurements {
     sampled_at: Option<Instant>,
     pub(super) partitions: BTreeMap<TopicPartition, PartitionLoad>,
+    /// The records that were written to all partitions since the first sample.
+    written: i64,
+    recent_writes: Samples,
+    /// The workers of a queue, which share one assignment.
+    workers: Option<i32>,
     /// The records that each member has committed since its backlog began, by its assignment.
     commits: BTreeMap<Vec<TopicPartition>, Samples>,
     /// The records that each member has committed in each of its topics, with or without a backlog.
@@ -164,12 +191,22 @@ impl Measurements {
         {
             self.grown_at = Some(now);
         }
+
+        let workers = group.share.as_ref().map(|_| group.members);
+        if std::mem::replace(&mut self.workers, workers) != workers {
+            self.forget_members();
+        }
+
+        let group = &*pooled(group);
         self.sample_partitions(group, now);
+        if self.recent_writes.0.back().is_none_or(|(at, _)| now - *at >= RISE_INTERVAL_MIN) {
+            self.recent_writes.push(now, self.written, RISE_WINDOW);
+        }
         self.sample_members(group, now);
         self.sample_reads(group, now);
     }
 
-    /// Discards the measurements of the members, because they run a new version of the application.
+    /// Discards the measurements of the members, for example because they run a new version of the application.
     pub(super) fn forget_members(&mut self) {
         self.commits.clear();
         self.reads.clear();
@@ -184,7 +221,9 @@ impl Measurements {
             let new = PartitionLoad {
                 ends: Samples::default(),
                 next: end,
+                started: 0,
                 advance: 0,
+                advance_seen_at: None,
                 awaited: (now, end),
                 last_wait: Duration::ZERO,
             };
@@ -196,13 +235,18 @@ impl Measurements {
             // If retention has deleted a member's next records, its offset jumps ahead although it has read nothing.
             let was_overtaken = group.knows_start(partition, position) && load.next < position.start;
             load.advance = if was_overtaken { 0 } else { (next - load.next).max(0) };
-            load.next = next;
+            let oldest = load.ends.0.iter().find(|(_, end)| load.advance > 0 && *end > load.next);
+            (load.advance_seen_at, load.next) = (oldest.map(|(at, _)| *at), next);
             if load.advance > 0 {
                 self.committed_at = Some(now);
             }
 
+            // Apache Kafka does not report the started jobs, so each worker counts as having one.
+            load.started =
+                group.share.as_ref().map_or(0, |share| share.started_jobs.unwrap_or(group.members.into()));
+            self.written = self.written.saturating_add(end - load.ends.last().unwrap_or(end));
             load.ends.push(now, end, WRITE_WINDOW);
-            if next >= load.awaited.1 {
+            if next + load.started >= load.awaited.1 {
                 (load.last_wait, load.awaited) = (load.wait(now), (now, end));
             }
             self.partitions.insert(partition.clone(), load);
@@ -219,13 +263,30 @@ impl Measurements {
         for assignment in &group.assignments {
             let loads = assignment.iter().filter_map(|partition| self.partitions.get(partition));
             let records: i64 = loads.clone().map(|load| load.advance).sum();
-            if !group.is_complete() && loads.clone().count() < assignment.len() {
+
+            // A member that empties one partition after another has its backlog where it does not advance, as with a stalled
+            // partition. But it now commits records that its previous commit had left out.
+            let previous =
+                self.commits.get(assignment).and_then(|commits| commits.0.back()).map(|(at, _)| *at);
+            let seen_at = loads.clone().filter_map(|load| load.advance_seen_at).min();
+            let is_in_turn =
+                previous.zip(seen_at).is_some_and(|(previous, seen_at)| seen_at + BACKLOG_AGE <= previous)
+                    && loads.clone().any(|load| load.has_backlog(now));
+
+            if let Some(workers) = self.workers.filter(|_| loads.clone().any(|load| load.has_backlog(now))) {
+                // Workers that began together also finish together, so the window covers two jobs of each.
+                let finished = self.commits.entry(assignment.clone()).or_default();
+                let seconds =
+                    (2.0 * f64::from(workers) / finished.per_second()).min(JOB_WINDOW_MAX.as_secs_f64());
+                let window = Duration::from_secs_f64(seconds).max(SPEED_WINDOW);
+                finished.push(now, finished.last().unwrap_or(0).saturating_add(records), window);
+            } else if !group.is_complete() && loads.clone().count() < assignment.len() {
                 // The member may be reading a partition that cannot be observed.
                 self.commits.remove(assignment);
-            } else if loads.clone().any(|load| load.advances_in_backlog(now)) {
+            } else if is_in_turn || loads.clone().any(|load| load.advances_in_backlog(now)) {
                 let commits = self.commits.entry(assignment.clone()).or_default();
                 commits.push(now, commits.last().unwrap_or(0).saturating_add(records), SPEED_WINDOW);
-            } else if records > 0 {
+            } else if records > 0 || self.workers.is_some() {
                 self.commits.remove(assignment);
             }
         }
@@ -259,7 +320,7 @@ impl Measurements {
 
     /// The members that have partitions.
     pub(super) fn working_members(&self) -> i32 {
-        count(self.reads.len())
+        self.workers.unwrap_or_else(|| count(self.reads.len()))
     }
 
     /// The time that the samples in `reads` cover, or zero if the next sample is overdue.
@@ -307,20 +368,63 @@ impl Measurements {
 
     /// The members that have worked on a backlog for long enough to know their speed.
     pub(super) fn busy_members(&self) -> impl Iterator<Item = BusyMember> {
-        let measured = self.commits.iter().filter(|(_, commits)| commits.span() >= SPEED_WINDOW_MIN);
-        measured.map(|(assignment, commits)| {
+        self.members_measured_within(Duration::ZERO)
+    }
+
+    /// The members that will be among [`Self::busy_members`] a poll before `time` has passed, with their speed so far.
+    pub(super) fn members_measured_within(&self, time: Duration) -> impl Iterator<Item = BusyMember> {
+        let lead = time.saturating_sub(Duration::from_secs_f64(POLL_SECONDS));
+        let span_min = SPEED_WINDOW_MIN.saturating_sub(lead).max(GUESS_WINDOW_MIN);
+        let members = self.workers.unwrap_or(1);
+        let (copies, members) = (members.unsigned_abs() as usize, f64::from(members));
+        let measured = self
+            .commits
+            .iter()
+            .filter(move |(_, commits)| commits.span() >= span_min && commits.growth() >= members);
+        measured.flat_map(move |(assignment, commits)| {
             let loads = assignment.iter().filter_map(|partition| self.partitions.get(partition));
-            BusyMember {
-                speed: commits.per_second(),
-                write_rate: loads.clone().map(PartitionLoad::write_rate).sum(),
-                lag: loads.map(PartitionLoad::lag).sum(),
+            let member = BusyMember {
+                speed: commits.per_second() / members,
+                write_rate: loads.clone().map(PartitionLoad::write_rate).sum::<f64>() / members,
+                lag: loads.map(PartitionLoad::lag).sum::<f64>() / members,
                 span: commits.span(),
-            }
+            };
+            std::iter::repeat_n(member, copies)
         })
+    }
+
+    /// The records per second that an average member can read at least, because it has done so. Its first commit may have been
+    /// seen a poll late, and its first record may have begun earlier.
+    pub(super) fn proven_speed(&self) -> Option<f64> {
+        let begun = f64::from(self.workers.unwrap_or(1));
+        let reads = self.reads.values().flat_map(BTreeMap::values);
+        let total: f64 = reads
+            .map(|reads| (reads.growth() - begun).max(0.0) / (reads.span().as_secs_f64() + POLL_SECONDS))
+            .sum();
+        (self.read_span() >= SPEED_WINDOW_MIN).then(|| total / f64::from(self.working_members()))
     }
 
     pub(super) fn write_rate(&self) -> f64 {
         self.partitions.values().map(PartitionLoad::write_rate).sum()
+    }
+
+    /// The write rate of the last polls, if it was clearly above [`Self::write_rate`] in each of them.
+    pub(super) fn risen_write_rate(&self) -> Option<f64> {
+        let samples = &self.recent_writes.0;
+        let intervals = samples.iter().zip(samples.iter().skip(1));
+        let mut rates = Vec::from_iter(
+            intervals
+                .map(|((from, before), (to, after))| (after - before) as f64 / (*to - *from).as_secs_f64()),
+        );
+        rates.sort_by(f64::total_cmp);
+
+        // The rise may have begun within the first poll, so the result leaves out the lowest rate.
+        let (lowest, others) = rates.split_first().filter(|(_, others)| others.len() >= 2)?;
+        (*lowest > self.write_rate() * RISE_MIN).then(|| others.iter().sum::<f64>() / others.len() as f64)
+    }
+
+    pub(super) fn lag(&self) -> f64 {
+        self.partitions.values().map(PartitionLoad::lag).sum()
     }
 
     pub(super) fn write_rates(&self) -> BTreeMap<Arc<str>, WriteRates> {
@@ -335,6 +439,10 @@ impl Measurements {
         self.partitions.values().map(|load| load.wait(now)).max().unwrap_or_default()
     }
 
+    pub(super) fn longest_recent_wait(&self, now: Instant) -> Duration {
+        self.partitions.values().map(|load| load.recent_wait(now)).max().unwrap_or_default()
+    }
+
     /// The time for which the members have had their partitions without a commit from any of them.
     pub(super) fn silence(&self, now: Instant) -> Duration {
         self.stable_since.map_or(Duration::ZERO, |since| now - self.committed_at.unwrap_or(since).max(since))
@@ -344,23 +452,35 @@ impl Measurements {
         self.committed_at.is_some_and(|at| now - at < SPEED_WINDOW)
     }
 
-    /// The records per second that were both written and committed in the window of the write rates.
-    pub(super) fn kept_up_rate(&self) -> f64 {
-        let rates =
-            self.partitions.values().map(|load| load.write_rate() - load.lag() / WRITE_WINDOW.as_secs_f64());
-        rates.map(|rate| rate.max(0.0)).sum()
-    }
-
     /// Whether the write rates cover their whole window.
     pub(super) fn knows_write_rates(&self) -> bool {
         self.partitions.values().all(|load| load.ends.span() >= WRITE_WINDOW)
     }
 }
 
+/// Turns a queue into one partition with one assignment, because any worker takes any job. A consumer group stays as it is.
+fn pooled(group: &GroupObservation) -> Cow<'_, GroupObservation> {
+    if group.share.is_none() {
+        return Cow::Borrowed(group);
+    }
+
+    // The sum of the offsets jumps when a partition appears or is missing. Another number then starts a new measurement.
+    let pool = TopicPartition::new("", count(group.counted().count()));
+    let end = group.counted().map(|(_, position)| position.end).sum();
+    let position = Position { committed: Some(end - group.unread_records()), end, ..Position::default() };
+    Cow::Owned(GroupObservation {
+        state: if group.members > 0 { STABLE.to_owned() } else { String::new() },
+        members: group.members,
+        assignments: [vec![pool.clone()]].into(),
+        positions: [(pool, position)].into(),
+        share: group.share.clone(),
+        ..GroupObservation::default()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::groups::Position;
 
     #[test]
     fn records_that_retention_has_deleted_do_not_count_as_read() {

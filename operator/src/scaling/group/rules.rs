@@ -3,7 +3,7 @@
 use millrace_client::TopicPartition;
 
 use super::*;
-use crate::kafka::groups::Position;
+use crate::kafka::groups::{Position, ShareSupport};
 
 const STEP_SECONDS: i64 = 10;
 const REBALANCING: &str = "PreparingRebalance";
@@ -171,11 +171,29 @@ fn rates_are_measured_again_after_an_outage() {
 }
 
 #[test]
-fn a_capacity_is_outdated_only_by_a_group_that_has_settled() {
-    let mut run = Run::new(2, 2, 0);
-    run.memory.for_target.capacity = Capacity::resume(Some(1.0), &ScalingStatus::default(), run.now);
-    assert_eq!(run.pass(100, 10, 10).memory.capacity(None), Some(1.0));
-    assert_eq!(run.pass(20, 10, 10).memory.capacity(None), None);
+fn a_capacity_is_outdated_by_what_members_have_read_and_not_by_what_is_written() {
+    let capacity = |seconds, read| {
+        let mut run = Run::new(2, 2, 0);
+        run.memory.for_target.capacity = Capacity::resume(Some(1.0), &ScalingStatus::default(), run.now);
+        run.pass(seconds, 10, read).memory.capacity(None)
+    };
+    assert_eq!([capacity(30, 10), capacity(40, 10), capacity(200, 0)], [Some(1.0), None, Some(1.0)]);
+}
+
+#[test]
+fn a_queue_names_the_setting_that_limits_its_workers() {
+    let message = |members_max| {
+        let mut run = Run::new(8, 1, 0);
+        run.group.share =
+            Some(ShareSupport { members_max, started_jobs: Some(8), ..ShareSupport::default() });
+        run.spec.max_replicas = if members_max.is_some() { 50 } else { 8 };
+        run.pass(170, 40, 16).message()
+    };
+    // The new jobs need 22.2 workers at 90 %, and the backlog needs 0.8 more for half an hour.
+    let load = "needs 24 replicas for 40 records/s at 2 records/s each";
+    let messages = [message(None), message(Some(8))];
+    assert!(messages.iter().all(|message| message.starts_with(load)), "{messages:?}");
+    assert!(messages[0].ends_with("maxReplicas is 8") && messages[1].ends_with("group.share.max.size is 8"));
 }
 
 #[test]

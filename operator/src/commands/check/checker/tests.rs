@@ -131,10 +131,7 @@ fn autoscaling_has_exactly_one_rule() {
         check(&group(&scaled(rule)), "", refused);
     }
 
-    let refused = expect![[r#"
-        m.yaml ConsumerGroup shop/readers spec: type: Share scales by autoscaling.lagPerReplica, not by targetSeconds
-    "#]];
-    check(&group(&format!("type: Share, topics: [a], {}", scaled("targetSeconds: 60"))), "", refused);
+    check(&group(&format!("type: Share, topics: [a], {}", scaled("targetSeconds: 60"))), "", expect![""]);
 }
 
 #[test]

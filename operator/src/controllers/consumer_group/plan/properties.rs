@@ -388,8 +388,8 @@ fn producers_that_keep_to_the_old_partitions_are_named() {
     }
 }
 
-/// A group that has kept up with a steady load, and then becomes twelve times slower.
-fn after_a_slow_release(seed: u64) -> Cluster {
+/// A group that has kept up with a steady load for some time, and then becomes twelve times slower.
+fn after_a_slow_release(seed: u64, seconds: u32) -> Cluster {
     let (mut cluster, mut random) = Cluster::seeded(seed, &[2, 4]);
     let partitions = cluster.partitions();
     cluster.grows_to(16);
@@ -397,7 +397,7 @@ fn after_a_slow_release(seed: u64) -> Cluster {
     cluster.operator.spec().min_replicas = random.bool().then_some(partitions as i32);
     cluster.run(2 * MINUTE);
     cluster.load(partitions as f64 * (0.3 + 0.3 * random.f64()));
-    cluster.run(20 * MINUTE);
+    cluster.run(seconds);
 
     cluster.model.consumer.speed /= 12.0;
     cluster.model.consumer.commits = Commits::Every(5);
@@ -407,7 +407,7 @@ fn after_a_slow_release(seed: u64) -> Cluster {
 }
 
 fn a_slow_release_adds_no_partitions(seed: u64) {
-    let mut cluster = after_a_slow_release(seed);
+    let mut cluster = after_a_slow_release(seed, 20 * MINUTE);
     cluster.run(25 * MINUTE);
     let is_named = cluster.limit().is_some_and(|limit| limit.message.contains("slower since the rollout"));
     cluster.check(is_named && cluster.blocked == Some("SlowerSinceRollout"), "the rollout is not named");
@@ -419,9 +419,15 @@ fn a_slow_release_adds_no_partitions(seed: u64) {
         .check(cluster.steps.is_empty() && cluster.blocked.is_none(), "the topic has grown, or is blocked");
 }
 
+fn a_slow_release_of_a_young_group_adds_no_partitions(seed: u64) {
+    let mut cluster = after_a_slow_release(seed, (2 + seed as u32 % 4) * MINUTE);
+    cluster.run(25 * MINUTE);
+    cluster.check(cluster.steps.is_empty(), "the topic has grown");
+}
+
 #[test]
 fn a_slow_release_that_stays_gets_partitions_after_a_day() {
-    let mut cluster = after_a_slow_release(0);
+    let mut cluster = after_a_slow_release(0, 20 * MINUTE);
     cluster.run(24 * HOUR);
     cluster.check(cluster.steps.is_empty(), "the topic has grown");
     cluster.run(HOUR / 2);
@@ -586,7 +592,7 @@ fn with_a_gradual_rise_the_topic_grows_before_records_are_late(seed: u64) {
     cluster.check(is_in_time, "the topic has grown too late");
 }
 
-const PROPERTIES: [fn(u64); 8] = [
+const PROPERTIES: [fn(u64); 9] = [
     the_lag_falls_soon_after_a_step,
     a_limit_is_named_within_five_minutes,
     no_limit_is_named_for_a_group_with_spare_capacity,
@@ -595,6 +601,7 @@ const PROPERTIES: [fn(u64); 8] = [
     neither_a_slowdown_nor_a_burst_adds_partitions,
     with_a_gradual_rise_the_topic_grows_before_records_are_late,
     a_slow_release_adds_no_partitions,
+    a_slow_release_of_a_young_group_adds_no_partitions,
 ];
 
 /// Reports all seeds that fail, not only the first.

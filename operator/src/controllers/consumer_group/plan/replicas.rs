@@ -89,11 +89,17 @@ pub(in crate::controllers::consumer_group) fn decide(
     decision
 }
 
-/// The records that members would read.
+/// The records that members would read. A pod with HTTP workers counts as a member.
 fn counted<'a>(observed: &Observed<'a>) -> Cow<'a, GroupObservation> {
     let mut counted = Cow::Borrowed(observed.seen);
     if let Some(judgement) = observed.judgement {
         count_from_marks(&mut counted, &judgement.verdict);
+    }
+
+    if let Some(pods) = &observed.pods
+        && observed.seen.share.as_ref().is_some_and(|share| share.has_http_workers)
+    {
+        counted.to_mut().members = pods.running;
     }
 
     let scales_by_lag = observed.group.autoscaling.as_ref().is_some_and(|spec| spec.target_seconds.is_none());

@@ -9,21 +9,18 @@ use millrace_client::TopicPartition;
 use millrace_crds::GroupAutoscaling;
 
 use super::tests::Operator;
-use crate::kafka::groups::{GroupObservation, Position, STABLE};
+use crate::kafka::groups::{GroupObservation, Position, STABLE, ShareState, ShareSupport};
 
+const MINUTE: u32 = 60;
 const HOUR: u32 = 3600;
-const TARGET_SECONDS: usize = 60;
+const TARGET_SECONDS: u32 = 60;
 const LAG_PER_REPLICA: i64 = 2000;
 const POLL_SECONDS: u32 = 5;
-const START_SECONDS: u32 = 30;
-const REBALANCE_SECONDS: u32 = 10;
 /// A member reads this many records of one partition before it turns to the next.
 const FETCH_RECORDS: f64 = 1000.0;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Rule {
-    /// The baseline: `lagPerReplica` without rounding, and with at most one member for each lagging partition.
-    Unrounded,
     LagPerReplica,
     TargetSeconds,
 }
@@ -36,8 +33,8 @@ struct Partition {
     read: f64,
     committed: i64,
     is_stuck: bool,
-    /// The end in each second of the target.
-    ends: VecDeque<f64>,
+    /// The seconds in which the unread records were written, each with the end after it.
+    waiting: VecDeque<(u32, f64)>,
 }
 
 struct Member {
@@ -47,6 +44,8 @@ struct Member {
     /// It reads the first of them.
     partitions: VecDeque<usize>,
     fetched_to: f64,
+    /// In a queue, the part of its job that is left.
+    job: Option<f64>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,13 +54,18 @@ struct Outcome {
     replica_seconds: u32,
     /// The seconds in which an unread record was older than the target.
     late_seconds: u32,
+    /// The highest age of an unread record, in seconds.
+    worst_wait: u32,
+    /// The seconds until the first change.
+    first_change: Option<u32>,
 }
 
 struct Simulation {
-    rule: Rule,
     operator: Operator,
     start: Instant,
     second: u32,
+    /// The second at which the outcome begins.
+    began_at: u32,
     next_poll: u32,
     load_random: Rng,
     random: Rng,
@@ -72,7 +76,12 @@ struct Simulation {
     /// The numbers of members and partitions at the last rebalance.
     assigned: (usize, usize),
     stable_at: u32,
+    start_seconds: u32,
+    rebalance_seconds: u32,
     is_range: bool,
+    /// Whether whole records arrive at random times and with random keys. Otherwise the load is a noisy flow.
+    has_single_records: bool,
+    is_queue: bool,
     /// False for consumers that choose their partitions themselves.
     shows_assignments: bool,
     commit_seconds: u32,
@@ -88,20 +97,26 @@ fn noise(random: &mut Rng, spread: f64) -> f64 {
     1.0 + spread * (2.0 * random.f64() - 1.0)
 }
 
+/// How many random events happen in a time in which `average` are expected.
+fn poisson(random: &mut Rng, average: f64) -> f64 {
+    let times = std::iter::successors(Some(0.0), |time| Some(time - (1.0 - random.f64()).ln()));
+    times.skip(1).take_while(|time| *time < average).count() as f64
+}
+
 impl Simulation {
     fn new(rule: Rule, seed: u64) -> Self {
         let mut spec = GroupAutoscaling { max_replicas: 12, ..GroupAutoscaling::default() };
         match rule {
             Rule::TargetSeconds => spec.target_seconds = Some(TARGET_SECONDS as i32),
-            Rule::Unrounded | Rule::LagPerReplica => spec.lag_per_replica = LAG_PER_REPLICA,
+            Rule::LagPerReplica => spec.lag_per_replica = LAG_PER_REPLICA,
         }
 
         let mut random = Rng::with_seed(seed);
         Self {
-            rule,
             operator: Operator::new(spec),
             start: Instant::now(),
             second: 0,
+            began_at: 0,
             next_poll: 0,
             load_random: random.fork(),
             random,
@@ -110,6 +125,10 @@ impl Simulation {
             members: Vec::new(),
             assigned: (0, 0),
             stable_at: 0,
+            start_seconds: 30,
+            rebalance_seconds: 10,
+            has_single_records: false,
+            is_queue: false,
             is_range: seed.is_multiple_of(2),
             shows_assignments: true,
             commit_seconds: [5, 5, 5, 1, 15][(seed % 5) as usize],
@@ -119,9 +138,16 @@ impl Simulation {
         }
     }
 
+    /// Gives the topic this many partitions, and allows a member for each.
+    fn with_partitions(mut self, partitions: usize) -> Self {
+        self.partitions.resize(partitions, self.partitions[0].clone());
+        self.operator.spec().max_replicas = partitions as i32;
+        self
+    }
+
     /// Writes `rate` records per second for some time, and returns the outcome of that time.
     fn run(&mut self, seconds: u32, rate: f64) -> Outcome {
-        self.outcome = Outcome::default();
+        (self.outcome, self.began_at) = (Outcome::default(), self.second);
         for _ in 0..seconds {
             self.step(rate);
         }
@@ -131,9 +157,13 @@ impl Simulation {
     fn step(&mut self, rate: f64) {
         self.second += 1;
         self.produce(rate);
-        self.rebalance();
-        if self.second >= self.stable_at {
-            self.consume();
+        if self.is_queue {
+            self.work();
+        } else {
+            self.rebalance();
+            if self.second >= self.stable_at {
+                self.consume();
+            }
         }
         if self.second >= self.next_poll {
             // Some polls are late.
@@ -141,8 +171,13 @@ impl Simulation {
             self.poll();
         }
 
-        let is_late = self.partitions.iter().any(|partition| partition.read < partition.ends[0].floor());
-        self.outcome.late_seconds += u32::from(is_late && self.second as usize > TARGET_SECONDS);
+        let waits = self.partitions.iter_mut().filter_map(|partition| {
+            while partition.waiting.pop_front_if(|(_, end)| *end <= partition.read).is_some() {}
+            partition.waiting.front().map(|(written_at, _)| self.second - written_at)
+        });
+        let wait = waits.max().unwrap_or(0);
+        self.outcome.late_seconds += u32::from(wait >= TARGET_SECONDS);
+        self.outcome.worst_wait = self.outcome.worst_wait.max(wait);
         self.outcome.replica_seconds += self.members.len() as u32;
     }
 
@@ -151,13 +186,32 @@ impl Simulation {
         self.drift += noise(&mut self.load_random, 0.016) - 1.0 - self.drift / 60.0;
         let weights: f64 = self.partitions.iter().map(|partition| partition.weight).sum();
         for partition in &mut self.partitions {
-            let average = rate * (1.0 + self.drift) * partition.weight / weights;
-            partition.end += average * noise(&mut self.load_random, 0.5);
-            if partition.ends.len() > TARGET_SECONDS {
-                partition.ends.pop_front();
-            }
-            partition.ends.push_back(partition.end);
+            let average = rate * partition.weight / weights;
+            partition.end += if self.has_single_records {
+                poisson(&mut self.load_random, average)
+            } else {
+                average * (1.0 + self.drift) * noise(&mut self.load_random, 0.5)
+            };
+            partition.waiting.push_back((self.second, partition.end.floor()));
         }
+    }
+
+    /// The workers of a queue take one job after another from its only partition, and need no rebalance.
+    fn work(&mut self) {
+        self.assigned.0 = self.members.partition_point(|member| member.joins_at <= self.second);
+        let (jobs, workers) = (&mut self.partitions[0], &mut self.members[..self.assigned.0]);
+        let speed = self.speed.min(self.database_speed / workers.len() as f64);
+
+        for worker in workers.iter_mut() {
+            let mut budget = speed * worker.pace * noise(&mut self.random, 0.3);
+            while budget > 0.0 && (worker.job.is_some() || jobs.read < jobs.end.floor()) {
+                jobs.read += f64::from(u8::from(worker.job.is_none()));
+                let left = worker.job.unwrap_or(1.0);
+                (worker.job, budget) = ((left > budget).then_some(left - budget), budget - left);
+            }
+        }
+        jobs.committed =
+            jobs.read as i64 - workers.iter().filter(|worker| worker.job.is_some()).count() as i64;
     }
 
     fn rebalance(&mut self) {
@@ -167,7 +221,7 @@ impl Simulation {
             return;
         }
         self.assigned = (members, partitions);
-        self.stable_at = self.second + REBALANCE_SECONDS;
+        self.stable_at = self.second + self.rebalance_seconds;
 
         for partition in &mut self.partitions {
             partition.committed = partition.read as i64;
@@ -226,7 +280,14 @@ impl Simulation {
             ..GroupObservation::default()
         };
 
-        if self.second >= self.stable_at && self.shows_assignments {
+        if self.is_queue {
+            let jobs = &self.partitions[0];
+            let unfinished = ShareState::Exists(Some(jobs.end as i64 - jobs.committed));
+            group.positions.values_mut().for_each(|position| position.share = Some(unfinished));
+            let started_jobs = Some(jobs.read as i64 - jobs.committed);
+            group.share = Some(ShareSupport { started_jobs, ..ShareSupport::default() });
+            group.state = STABLE.into();
+        } else if self.second >= self.stable_at && self.shows_assignments {
             group.state = STABLE.into();
             group.assignor = if self.is_range { "range" } else { "roundrobin" }.into();
             for member in &self.members {
@@ -242,25 +303,25 @@ impl Simulation {
         let group = self.observe();
         let now = self.start + Duration::from_secs(self.second.into());
         let current = self.members.len() as i32;
-        let replicas = if self.rule == Rule::Unrounded {
-            let wanted =
-                (group.unread_records_up_to(LAG_PER_REPLICA) + LAG_PER_REPLICA - 1) / LAG_PER_REPLICA;
-            let spec = self.operator.spec().clone();
-            self.operator.memory.get_or_insert_default().stabilize(&spec, &group, current, wanted as i32, now)
-        } else {
-            self.operator.decide(&group, current, now).replicas.unwrap()
-        };
+        // The operator keeps the workers that hold a job.
+        self.members.sort_by_key(|member| member.job.is_none());
+        let busy = self.members.partition_point(|member| member.job.is_some()) as i32;
+        let replicas = self.operator.decide(&group, current, now).replicas.unwrap().max(busy);
 
-        self.outcome.changes += u32::from(replicas != current);
+        if replicas != current {
+            self.outcome.changes += 1;
+            self.outcome.first_change.get_or_insert(self.second - self.began_at);
+        }
         self.scale(replicas as usize);
     }
 
     fn scale(&mut self, replicas: usize) {
         self.members.resize_with(replicas, || Member {
-            joins_at: self.second + START_SECONDS,
+            joins_at: self.second + self.start_seconds,
             pace: noise(&mut self.random, 0.1),
             partitions: VecDeque::new(),
             fetched_to: 0.0,
+            job: None,
         });
     }
 
@@ -303,10 +364,9 @@ fn a_lagging_group_keeps_its_speed_when_its_topic_grows() {
         group.run(300, 0.0);
         let before = speed(&mut group);
         group.partitions.resize(8, Partition::default());
-        group.run(POLL_SECONDS + START_SECONDS + REBALANCE_SECONDS, 0.0);
+        group.run(POLL_SECONDS + group.start_seconds + group.rebalance_seconds, 0.0);
         speed(&mut group) / before
     };
-    assert!(speedup(Rule::Unrounded) < 0.6);
     assert!(speedup(Rule::LagPerReplica) > 0.95);
     assert!(speedup(Rule::TargetSeconds) > 0.95);
 }
@@ -403,6 +463,8 @@ fn a_capacity_that_the_members_exceed_is_forgotten() {
     assert!(group.members.len() <= 6, "{} members", group.members.len());
 }
 
+mod targets;
+
 mod long {
     use super::*;
 
@@ -416,14 +478,23 @@ mod long {
         Database,
     }
 
-    fn simulate(rule: Rule, load: Load, seed: u64) -> Outcome {
-        let mut group = Simulation::new(rule, seed);
+    const LOADS: [Load; 6] =
+        [Load::Steady, Load::Steps, Load::Bursts, Load::Wave, Load::Skew, Load::Database];
+
+    /// The rates are those for 12 partitions, and grow with their number.
+    fn simulate(rule: Rule, partitions: usize, load: Load, seed: u64) -> Outcome {
+        let mut group = Simulation::new(rule, seed).with_partitions(partitions);
         // Some seeds put the load just above or below what a number of members can read.
-        let level = noise(&mut group.load_random, 0.25);
+        let mut level = noise(&mut group.load_random, 0.25) * partitions as f64 / 12.0;
         if load == Load::Skew {
             for (rank, partition) in (1..).zip(&mut group.partitions) {
                 partition.weight = f64::from(rank).powf(-0.7);
             }
+            // The heaviest partition gets the same rate with any number of partitions.
+            let weights = |count| {
+                group.partitions[..count].iter().map(|partition| partition.weight).sum::<f64>() / count as f64
+            };
+            level *= weights(partitions) / weights(12);
             group.load_random.shuffle(&mut group.partitions);
         }
 
@@ -445,54 +516,51 @@ mod long {
         group.outcome
     }
 
-    /// Prints a row of the manual's table.
-    fn print_row(name: &str, outcomes: &[Outcome; 3]) {
-        let cells = outcomes.map(|outcome| {
-            format!(
-                "{} / {} / {}",
-                outcome.changes,
-                outcome.replica_seconds / HOUR,
-                outcome.late_seconds / 60
-            )
-        });
-        println!("| {name} | {} |", cells.join(" | "));
-    }
-
-    fn sum(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
-        outcomes.fold(Outcome::default(), |sum, outcome| Outcome {
-            changes: sum.changes + outcome.changes,
-            replica_seconds: sum.replica_seconds + outcome.replica_seconds,
-            late_seconds: sum.late_seconds + outcome.late_seconds,
+    /// The sum of each of the `LOADS` over some seeds. `FIRST_SEED` chooses other seeds.
+    fn outcomes(rule: Rule, partitions: usize, seeds: u64) -> [Outcome; 6] {
+        let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
+        LOADS.map(|load| {
+            let outcome = sum((first..first + seeds).map(|seed| simulate(rule, partitions, load, seed)));
+            let (hours, minutes) = (outcome.replica_seconds / HOUR, outcome.late_seconds / MINUTE);
+            println!(
+                "{rule:?}, {partitions} partitions, {seeds} seeds from {first}, {load:?}: {} changes, {hours} replica-hours, \
+                 {minutes} late minutes",
+                outcome.changes
+            );
+            outcome
         })
     }
 
-    /// `FIRST_SEED` chooses other seeds.
+    fn sum(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
+        outcomes.into_iter().fold(Outcome::default(), |sum, outcome| Outcome {
+            changes: sum.changes + outcome.changes,
+            replica_seconds: sum.replica_seconds + outcome.replica_seconds,
+            late_seconds: sum.late_seconds + outcome.late_seconds,
+            ..sum
+        })
+    }
+
+    /// No number of members is in time while the database is too slow.
+    fn avoidable_late_minutes(outcomes: [Outcome; 6]) -> u32 {
+        let others = LOADS.into_iter().zip(outcomes).filter(|(load, _)| *load != Load::Database);
+        sum(others.map(|(_, outcome)| outcome)).late_seconds / MINUTE
+    }
+
     #[test]
-    fn target_seconds_makes_a_fifth_of_the_changes_and_is_late_no_longer() {
-        let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
-        let seeds = first..first + 20;
-        println!("seeds {seeds:?}");
+    fn target_seconds_is_calm_and_in_time_with_12_partitions() {
+        let (by_lag, by_rate) =
+            (sum(outcomes(Rule::LagPerReplica, 12, 20)), outcomes(Rule::TargetSeconds, 12, 20));
+        let total = sum(by_rate);
+        assert!(total.changes <= 1460 && avoidable_late_minutes(by_rate) <= 137);
+        assert!(total.replica_seconds <= by_lag.replica_seconds && total.late_seconds <= by_lag.late_seconds);
+    }
 
-        let rows =
-            [Load::Steady, Load::Steps, Load::Bursts, Load::Wave, Load::Skew, Load::Database].map(|load| {
-                let rules = [Rule::Unrounded, Rule::LagPerReplica, Rule::TargetSeconds];
-                let row = rules.map(|rule| sum(seeds.clone().map(|seed| simulate(rule, load, seed))));
-                print_row(&format!("{load:?}"), &row);
-                row
-            });
-        let totals = [0, 1, 2].map(|column| sum(rows.iter().map(|row| row[column])));
-        print_row("Total", &totals);
-
-        let [unrounded, rounded, by_rate] = totals;
-        assert!(by_rate.changes * 5 <= unrounded.changes);
-        assert!(by_rate.late_seconds <= unrounded.late_seconds);
-        assert!(rounded.late_seconds <= unrounded.late_seconds);
-
-        // The baseline is a rule that always spreads a backlog over five minutes. With these seeds, it makes 1,117 changes, uses
-        // 8,401 replica hours, and is late for 1,797 minutes.
-        if first == 0 {
-            assert!(by_rate.late_seconds / 60 < 1797);
-            assert!(by_rate.replica_seconds / HOUR * 10 <= 8401 * 11 && by_rate.changes * 2 <= 1117 * 3);
+    #[test]
+    fn target_seconds_is_calm_and_in_time_with_more_partitions() {
+        for partitions in [16, 64] {
+            // These are the bounds for 12 partitions, for three seeds instead of twenty.
+            let by_rate = outcomes(Rule::TargetSeconds, partitions, 3);
+            assert!(sum(by_rate).changes <= 219 && avoidable_late_minutes(by_rate) <= 20);
         }
     }
 

@@ -577,6 +577,24 @@ fn a_missing_dead_letter_topic_is_no_warning_if_a_topic_resource_describes_it() 
 }
 
 #[test]
+fn a_queue_with_http_workers_is_measured_for_each_pod() {
+    let scaling = "autoscaling: {targetRef: {name: app}, minReplicas: 4, maxReplicas: 4, targetSeconds: 60}";
+    let mut operator = Operator::parse(&format!("topics: [t], type: Share, {scaling}"));
+    let mut seen = GroupObservation { members: 1, ..case(4, 500).seen };
+    seen.share =
+        Some(ShareSupport { has_http_workers: true, started_jobs: Some(4), ..ShareSupport::default() });
+
+    // In each of the four partitions, two jobs are finished per second.
+    for second in (0..60_u8).step_by(5) {
+        seen.positions.values_mut().for_each(|position| position.committed = Some(2 * i64::from(second)));
+        let (pods, now) =
+            (Pods { template: None, running: 4 }, operator.started + Duration::from_secs(second.into()));
+        operator.reconcile(&seen, &Judgement::default(), 4, pods, now);
+    }
+    assert_eq!(operator.status.member_capacity, Some(2.0));
+}
+
+#[test]
 fn a_new_pod_template_is_measured_again() {
     let (mut operator, seen) = (with_target(), case(4, 500).seen);
     let capacities = ["first", "first", "second"].map(|template| {
