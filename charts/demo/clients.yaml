@@ -1,6 +1,72 @@
-# The clients of the demo. They refresh their metadata every 5 s instead of every 5 minutes, to find new partitions soon.
+# The clients of the demo. Those of logss refresh their metadata every 5 s instead of every 5 minutes, to find new partitions soon.
 ---
-# Writes 130 records per second, and 225 for 40 seconds in every three minutes.
+# Writes 100 orders per second for 75 seconds in every four minutes, and otherwise 25.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: shop
+spec:
+  selector:
+    matchLabels:
+      app: shop
+  template:
+    metadata:
+      labels:
+        app: shop
+    spec:
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: shop
+          image: millrace:0.1.0
+          imagePullPolicy: IfNotPresent
+          env:
+            - name: MILLRACE_BOOTSTRAP_SERVER
+              value: main-bootstrap:9092
+          command:
+            - sh
+            - -c
+            - |
+              order() {
+                for second in $(seq "$2"); do
+                  seq "$1" | sed "s|.*|{\"order\": \"$second-&\", \"article\": \"notebook\", \"quantity\": 1}|"
+                  sleep 1
+                done
+              }
+              exec millrace produce orders -X batch.size=512 < <(while order 100 75 && order 25 165; do :; done)
+---
+# Like store-logs.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: ship-orders
+spec:
+  selector:
+    matchLabels:
+      app: ship-orders
+  template:
+    metadata:
+      labels:
+        app: ship-orders
+    spec:
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: ship-orders
+          image: millrace:0.1.0
+          imagePullPolicy: IfNotPresent
+          env:
+            - name: MILLRACE_BOOTSTRAP_SERVER
+              value: main-bootstrap:9092
+          command:
+            - sh
+            - -c
+            - |
+              ship() {
+                while for record in $(seq 25); do read -r line || return; done; do sleep 0.5; done
+              }
+              exec millrace consume orders --group ship-orders --from-beginning --format "%v$(printf %500s)\n" \
+                -X fetch.max.bytes=2048 > >(ship)
+---
+# Writes 80 log lines per second in the first minute, and then 120.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -32,7 +98,7 @@ spec:
                   sleep 1
                 done
               }
-              exec millrace produce logss -X metadata.max.age.ms=5000 -X batch.size=2048 < <(while log 225 40 && log 130 140; do :; done)
+              exec millrace produce logss -X metadata.max.age.ms=5000 -X batch.size=2048 < <(log 80 60; while log 120 600; do :; done)
 ---
 # Reads as fast as it can.
 apiVersion: apps/v1
@@ -95,7 +161,7 @@ spec:
               exec millrace consume logss --group store-logs --from-beginning --format "%v$(printf %500s)\n" \
                 -X metadata.max.age.ms=5000 -X fetch.max.bytes=2048 > >(store)
 ---
-# Adds 300 jobs to the queue every three minutes.
+# Adds 300 jobs to the queue every four minutes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -121,7 +187,7 @@ spec:
             - sh
             - -c
             - |
-              exec millrace produce uploads < <(while seq 300 | sed 's|.*|photo-&.png|'; do sleep 180; done)
+              exec millrace produce uploads < <(while seq 300 | sed 's|.*|photo-&.png|'; do sleep 240; done)
 ---
 # Each worker does two jobs per second. The operator sets `replicas`, to zero while the queue is empty.
 apiVersion: apps/v1

@@ -10,7 +10,7 @@ spec:
   autoscaling:
     maxPartitions: 8
     # The default of five minutes would keep you waiting.
-    stabilizationSeconds: 60
+    stabilizationSeconds: 10
   # Keeps the volumes from filling up.
   config:
     retention.ms: 3600000

@@ -18,6 +18,11 @@ cluster:
         insecure: true
 
 topics:
+  orders:
+    partitions: 8
+    config:
+      retention.ms: 3600000
+      segment.ms: 600000
   uploads:
     partitions: 1
     config:
@@ -25,6 +30,15 @@ topics:
       segment.ms: 600000
 
 groups:
+  ship-orders:
+    topics: [orders]
+    autoscaling:
+      targetRef:
+        name: ship-orders
+      targetSeconds: 60
+      maxReplicas: 8
+      # With the default of five minutes, the members would stay from one burst to the next.
+      stabilizationSeconds: 30
   parse-logs:
     topics: [logss]
     maxLag:
@@ -32,11 +46,11 @@ groups:
   store-logs:
     topics: [logss]
     maxLag:
-      seconds: 30
+      seconds: 60
     autoscaling:
       targetRef:
         name: store-logs
-      targetSeconds: 30
+      targetSeconds: 60
       maxReplicas: 8
   # A queue: it has more workers than its topic has partitions, and none while there are no jobs.
   thumbnails:
@@ -51,7 +65,7 @@ groups:
         name: thumbnails
       minReplicas: 0
       maxReplicas: 5
-      lagPerReplica: 50
+      targetSeconds: 120
       stabilizationSeconds: 30
 
 metrics:

@@ -66,9 +66,13 @@ def check_demo(user, demo, port):
     printed.wait(f"{offsets('parse-logs')} > {offsets('store-logs')} + 1000")
     printed.wait(f"{offsets('store-logs')} > 500")
     printed.wait(f"({filled(panels['Replicas and their target'], group='store-logs', **chosen)}) == 8")
-    # The topic grows by itself after about four minutes.
     until("the topic has grown", lambda: printed.query('kafka_topic_partitions{topic="logss"} >= 4'), 2 * DEADLINE_S, 1)
     printed.wait('kafka_consumergroup_members{consumergroup="store-logs"} >= 4')
+    printed.wait('sum(kafka_consumergroup_lag{consumergroup="store-logs"}) < 1000')
+    # The members have followed a burst up and down, and no order was late.
+    members = 'max(kafka_consumergroup_members{consumergroup="ship-orders"})'
+    printed.wait(f"{members} == 1 and max_over_time({members}[10m:5s]) > 2")
+    printed.wait('max(max_over_time(millrace_group_wait_seconds{group="ship-orders"}[30m])) < 60')
     # The operator stops the workers of the empty queue, and starts them again for the next jobs.
     workers = 'max(millrace_share_group_members{group="thumbnails"})'
     printed.wait(f"{workers} == 0 and max_over_time({workers}[10m:5s]) > 1")
@@ -95,7 +99,7 @@ def check_demo(user, demo, port):
     assert read() == set("01234567")
     printed.wait(f"sum({brokers}) == 3")
 
-    pods = f"{kubectl} get pods --selector 'app notin (store-logs,thumbnails)' -o jsonpath='{{.items[*].metadata.uid}}'"
+    pods = f"{kubectl} get pods --selector 'app notin (ship-orders,store-logs,thumbnails)' -o jsonpath='{{.items[*].metadata.uid}}'"
     before = user.run(pods)
     assert Printed(user.run(demo)).addresses == printed.addresses
     assert user.run(pods) == before
