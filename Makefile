@@ -260,10 +260,9 @@ bench bench-kube: PGO = $(if $(filter dist,$(PROFILE)),1)
 bench: build ## run the benchmarks, and compare with Apache Kafka and MariaDB
 	MILLRACE_BIN=$${MILLRACE_BIN:-$(BIN)} tests/bin/bench
 
-bench-kube: setup image ## measure three brokers on Kubernetes, with 10,000 partitions and idle, and the operator with 10,000 Topics
-	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_scale.py
-	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_idle.py
-	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_operator.py
+bench-kube: BENCH = scale idle operator autoscaling
+bench-kube: setup image ## measure brokers, the operator and autoscaling on Kubernetes; BENCH=autoscaling runs one part
+	for part in $(BENCH); do MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_$$part.py || exit; done
 
 help-all: ## list all targets
 	@$(call list-targets,[a-z-]+,15)
