@@ -4,8 +4,6 @@ kind: ConsumerGroup
 metadata:
   name: analytics
 spec:
-  clusterRef:
-    name: main
   topics: [clicks]
   autoscaling:
     targetRef:

@@ -4,8 +4,6 @@ kind: Topic
 metadata:
   name: uploads
 spec:
-  clusterRef:
-    name: main
   partitions: 1
   config:
     # Unfinished jobs do not expire. At 1 GiB of them, a partition refuses new ones.
@@ -17,8 +15,6 @@ kind: ConsumerGroup
 metadata:
   name: thumbnails
 spec:
-  clusterRef:
-    name: main
   type: Share
   topics: [uploads]
   config:

@@ -5,8 +5,6 @@ kind: Topic
 metadata:
   name: clicks
 spec:
-  clusterRef:
-    name: main
   autoscaling:
     # A new topic starts with this many partitions, up to 16. With only this field, it grows when a group with targetSeconds
     # needs more members than it has partitions.
