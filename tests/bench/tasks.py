@@ -4,6 +4,8 @@
 Each round enqueues empty tasks from one thread, and then starts one worker, which works off this backlog. The time of the
 worker runs from its first task to its last one. No process is pinned, because the workers consist of several.
 The first worker of Millrace has as many child processes as Celery's default one.
+
+With --results, the peer is django-tasks-db. Both store their tasks in SQLite, and a round enqueues them in one transaction.
 """
 
 import argparse
@@ -30,6 +32,7 @@ WORKERS = {
     f"Celery on Redis ({os.cpu_count()} processes)": CELERY,
     "Celery on Redis, `--pool solo`": [*CELERY, "--pool", "solo"],
 }
+WITH_RESULTS = {"Millrace with `RESULTS`": [PROJECT, "millrace_worker"], "django-tasks-db": [PROJECT, "db_worker"]}
 
 
 class Millrace(compare.Millrace):
@@ -47,10 +50,12 @@ def measure(name: str, count: int, directory: Path, variables: dict[str, str]) -
     """The tasks that are enqueued in a second, those that are run, and the worker's microseconds of CPU for each."""
     times = directory / "times"
     times.write_bytes(b"")
-    variables = {**variables, "TIMES": str(times)}
-    argv = [PYTHON, PROJECT, "enqueue", "millrace" if name.startswith("Millrace") else "celery", str(count)]
+    variables = {**variables, "TIMES": str(times), "QUEUE": name.split()[0]}
+    if "DATABASE" in variables:
+        subprocess.run([PYTHON, PROJECT, "migrate", "--verbosity", "0"], env={**os.environ, **variables}, check=True)
+    argv = [PYTHON, PROJECT, "enqueue", str(count)]
     enqueue_s = float(subprocess.check_output(argv, env={**os.environ, **variables}))
-    worker = Process([PYTHON, *WORKERS[name]], directory / "worker.log", env=variables)
+    worker = Process([PYTHON, *(WORKERS | WITH_RESULTS)[name]], directory / "worker.log", env=variables)
 
     def sample_after(wanted: int) -> tuple[int, float]:
         """The tasks that have run, and the CPU time of the worker's processes."""
@@ -76,28 +81,33 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=2000, help="tasks in each round")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--results", action="store_true", help="store results, and compare with django-tasks-db")
     arguments = parser.parse_args()
-    results: dict[str, list[tuple[float, float, float]]] = {name: [] for name in WORKERS}
+    results: dict[str, list[tuple[float, float, float]]] = {name: [] for name in (WITH_RESULTS if arguments.results else WORKERS)}
     with contextlib.ExitStack() as stack:
         directory, api = Path(stack.enter_context(brokers.temporary_directory())), f"127.0.0.1:{free_port()}"
         millrace = stack.enter_context(contextlib.closing(Millrace(directory / "millrace", {"http.api.listen": api})))
         redis = stack.enter_context(contextlib.closing(Redis(directory / "redis")))
         millrace.start().skip_internal_syncs()
-        redis.launch().wait_until(bool)
         variables = {
             "MILLRACE_URL": f"http://{api}",
             "REDIS_URL": f"redis://{redis.bootstrap}",
             "PYTHONPATH": f"{ROOT / 'broker/python'}:{PROJECT.parent}",
         }
+        if arguments.results:
+            variables["DATABASE"] = str(directory / "tasks.sqlite3")
+        else:
+            redis.launch().wait_until(bool)
         for _ in range(arguments.rounds):
             for name, figures in results.items():
                 figures.append(measure(name, arguments.tasks, directory, variables))
                 progress("{}: {:,.0f} enqueued and {:,.0f} run in a second, {:,.0f} µs of CPU".format(name, *figures[-1]))
     rows = [["queue", "enqueued tasks/s", "tasks/s of one worker", "worker's CPU for a task, µs", "the first worker's rate / this one's"]]
-    ours = [run for _, run, _ in results[MILLRACE]]
+    first = next(iter(results))
+    ours = [run for _, run, _ in results[first]]
     for name, figures in results.items():
         enqueued, run, cpu = zip(*figures, strict=True)
-        factor = "" if name == MILLRACE else spread(ratios(ours, run))
+        factor = "" if name == first else spread(ratios(ours, run))
         rows.append([name, spread(enqueued, 0), spread(run, 0), spread(cpu, 0), factor])
     print(compare.note(f"{arguments.rounds} rounds"), table(rows), sep="\n\n")
 

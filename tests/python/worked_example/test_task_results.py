@@ -60,6 +60,37 @@ with transaction.atomic(using="orders"):
     assert [event["name"] for event in shop.events()] == ["committed"]
 
 
+@pytest.mark.parametrize("has_results", [True, False])
+def test_the_tasks_of_a_transaction_share_requests_and_a_refused_one_fails_alone(shop, has_results):
+    shop.options["RESULTS"] = has_results
+    shop.shell("echo.enqueue('first')")
+    millrace_command = [MILLRACE, "config", "set", "topic", "tasks.default", "max.message.bytes=100000", "-b", shop.brokers.bootstrap_servers]
+    subprocess.run(millrace_command, check=True)
+    sizes = shop.shell("""
+from contextlib import suppress
+from django.db import transaction
+from millrace.queues import Client, RefusedError
+send = Client.send_encoded
+Client.send_encoded = lambda client, topic, records: print(len(records)) or send(client, topic, records)
+with transaction.atomic():
+    for number in range(120):
+        echo.enqueue(f"task {number}")
+    with transaction.atomic():
+        echo.enqueue("rolled back")
+        transaction.set_rollback(True)
+with suppress(RefusedError), transaction.atomic():
+    for name in ["before", "x" * 150_000, "after"]:
+        echo.enqueue(name)
+""")
+    assert [int(size) for size in sizes if size.isdecimal()] == [100, 20, 3, 1, 1, 1]
+    shop.worker("--queue", "default")
+    shop.wait_for(123)
+    shop.wait_until_finished()
+    assert sorted(event["name"] for event in shop.events()) == sorted(["first", "before", "after", *(f"task {number}" for number in range(120))])
+    if has_results:
+        wait_for_statuses(shop, *["SUCCESSFUL"] * 122, "FAILED", "SUCCESSFUL")
+
+
 @pytest.mark.parametrize("environment", ["django-6", pytest.param("kafka-python-3", marks=pytest.mark.long)])
 def test_tasks_commit_with_their_transaction_and_have_results(shop):
     shop.worker("--queue", "default")

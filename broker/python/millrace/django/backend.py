@@ -6,6 +6,7 @@ import json
 import ssl
 import sys
 import uuid
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, fields, replace
@@ -19,7 +20,7 @@ from django.db import connections
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from millrace.django import tracing
+from millrace.django import batches, tracing
 from millrace.django.decorators import limits_of
 from millrace.django.framework import (
     BaseTaskBackend,
@@ -31,8 +32,9 @@ from millrace.django.framework import (
     signals,
 )
 from millrace.django.records import new_record, planned_time
-from millrace.queues import Client, Limits, Queue, Schedule
+from millrace.queues import Client, Limits, Queue, RefusedError, Schedule
 from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout, logger
+from millrace.queues.client import encode_record
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -117,6 +119,15 @@ class Options:
                 raise ValueError(f"{name} must be {expected}")
 
 
+@dataclass
+class _NewTask:
+    result: TaskResult[..., Any]
+    record: str
+    run_after: datetime | None
+    # The databases that have not committed yet.
+    awaited: set[str]
+
+
 class MillraceBackend(BaseTaskBackend):
     """Each of Django's queues is a share group and a topic. With the option RESULTS, tasks are also rows of a table."""
 
@@ -169,15 +180,15 @@ class MillraceBackend(BaseTaskBackend):
             queue.client = self.enqueue_client
         return queue
 
-    def send(self, name: str, record: str) -> None:
-        """Stores a record in a queue or in its schedule, or fails after ENQUEUE_TIMEOUT."""
+    def send(self, name: str, *records: str) -> None:
+        """Stores one request of `batches.split` in a queue or in its schedule, or fails after ENQUEUE_TIMEOUT."""
         queue = self._queue_for_enqueue(name)
-        # Most records need no parsing.
-        if '"run_after"' in record and "run_after" in (task := json.loads(record)):
+        if batches.is_delayed(records[0]):
+            task = json.loads(records[0])
             queue.prepare()
-            Schedule(queue.client, queue.topic).add(record, at=datetime.fromisoformat(task["run_after"]), job_id=task["id"])
+            Schedule(queue.client, queue.topic).add(records[0], at=datetime.fromisoformat(task["run_after"]), job_id=task["id"])
         else:
-            queue.send(record)
+            queue.send_encoded([encode_record(record, None, None) for record in records])
 
     def cancel(self, result_id: str, queue_name: str | None = None) -> bool:
         """Cancels a task with `run_after`, by default in any of QUEUES. False means that it is unknown, or may have started."""
@@ -198,25 +209,51 @@ class MillraceBackend(BaseTaskBackend):
         """Returns when the brokers have stored the task. In a transaction, the commit sends the task instead."""
         result = new_result(self, task, args, kwargs)
         record = new_record(result)
-
-        def store(text: str) -> None:
-            if self.settings.RESULTS:
-                # Models can be imported only if their application is installed.
-                from millrace.django.results import outbox
-
-                outbox.add(self, result, text, planned_time(record))
-            else:
-                self.send(task.queue_name, text)
-            # The task is stored, so an error of a receiver must not look like a failure to enqueue.
-            signals.task_enqueued.send_robust(type(self), task_result=result)
-
         with tracing.sending(result, record):
-            text = json.dumps(record, allow_nan=False)
-            if databases := self._awaited_databases():
-                _after_commit(databases, partial(store, text), result)
-            else:
-                store(text)
+            new = _NewTask(result, json.dumps(record, allow_nan=False), planned_time(record), self._awaited_databases())
+            if not new.awaited:
+                self._store([new])
+            for alias in new.awaited:
+                connection = connections[alias]
+                batches.on_commit(connection, self, new, partial(self._committed, alias, connection.run_on_commit))
         return result
+
+    def _store(self, tasks: Sequence[_NewTask]) -> None:
+        if self.settings.RESULTS:
+            # Models can be imported only if their application is installed.
+            from millrace.django.results import outbox
+
+            [task] = tasks
+            outbox.add(self, task.result, task.record, task.run_after)
+        else:
+            self.send(tasks[0].result.task.queue_name, *(task.record for task in tasks))
+        for task in tasks:
+            # The task is stored, so an error of a receiver must not look like a failure to enqueue.
+            signals.task_enqueued.send_robust(type(self), task_result=task.result)
+
+    def _committed(self, alias: str, hooks: list[Any], tasks: list[_NewTask]) -> None:
+        """Stores the tasks that wait for no other database. Logs each exception, and raises the first after the other hooks."""
+
+        def fail(error: Exception) -> None:
+            raise error
+
+        for task in tasks:
+            task.awaited.discard(alias)
+        ready = [task for task in tasks if not task.awaited]
+        pending = deque([[task] for task in ready] if self.settings.RESULTS else batches.split(ready, lambda task: (task.result.task.queue_name, task.record)))
+        while pending:
+            batch = pending.popleft()
+            try:
+                self._store(batch)
+            except Exception as error:  # noqa: BLE001 (the last hook raises it)
+                if isinstance(error, RefusedError) and len(batch) > 1:
+                    # The cause may be only one of the records.
+                    pending.extendleft([task] for task in reversed(batch))
+                    continue
+                for task in batch:
+                    logger.exception("task %s %s may be lost, although its transaction is committed", task.result.task.module_path, task.result.id)
+                # An exception drops the later hooks. Django is running this list, unless a rollback to a savepoint has replaced it.
+                hooks.append((set(), partial(fail, error), False))
 
     def _awaited_databases(self) -> set[str]:
         """The databases whose open transactions must commit before a task is stored."""
@@ -248,29 +285,6 @@ class MillraceBackend(BaseTaskBackend):
         if task is None:
             raise TaskResultDoesNotExist(f"{result_id} belongs to {row.task}, which is not a task of this project")
         return store.to_result(row, task.using(backend=row.backend, queue_name=row.queue, priority=0))
-
-
-def _after_commit(databases: set[str], store: Callable[[], None], result: TaskResult[..., Any]) -> None:
-    """Runs `store` once the transactions of all `databases` are committed. Logs its exception, and raises it after the other hooks."""
-    pending = set(databases)
-
-    def fail(error: Exception) -> None:
-        raise error
-
-    def committed(alias: str, hooks: list[Any]) -> None:
-        pending.discard(alias)
-        if pending:
-            return
-        try:
-            store()
-        except Exception as error:  # noqa: BLE001 (the last hook raises it)
-            logger.exception("task %s %s may be lost, although its transaction is committed", result.task.module_path, result.id)
-            # An exception drops the later hooks. Django is running this list, unless a rollback to a savepoint has replaced it.
-            hooks.append((set(), partial(fail, error), False))
-
-    for alias in databases:
-        connection = connections[alias]
-        connection.on_commit(partial(committed, alias, connection.run_on_commit))
 
 
 def new_result(backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:

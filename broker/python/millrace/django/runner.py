@@ -10,10 +10,11 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
+from datetime import timedelta
 from typing import Any, TypeVar
 
 from django.core.cache import caches
-from django.db import InterfaceError, OperationalError, close_old_connections, reset_queries
+from django.db import InterfaceError, OperationalError, close_old_connections, connections, reset_queries
 from django.utils import timezone, translation
 
 from millrace.django import tracing
@@ -26,6 +27,7 @@ from millrace.queues.worker import check_has_run
 
 T = TypeVar("T")
 DATABASE_PAUSES_SECONDS = (0, 1, 2)
+CONNECTION_REUSE_MAX = timedelta(seconds=1)
 
 logger = logging.getLogger("millrace")
 
@@ -153,10 +155,14 @@ class Runner:
             logger.warning("the return value of task %s is not stored: %s", result.task.module_path, error)
             errors, value_json = [task_error(error)], "null"
         # The task may have left a transaction open, or have run for longer than the server keeps a connection.
-        _tidy_databases()
+        if not _has_fresh_connections(result):
+            _tidy_databases()
         # A job that a retry has replaced can still complete the task, but cannot fail it.
         selected = store.with_id(result.id) if status == TaskResultStatus.SUCCESSFUL else store.of_record(record)
-        _reconnecting(lambda: store.end(selected, status, errors, value_json))
+        if status == TaskResultStatus.SUCCESSFUL and not errors:
+            _reconnecting(lambda: store.succeed(selected, value_json))
+        else:
+            _reconnecting(lambda: store.end(selected, status, errors, value_json))
 
     def _finish(self, result: TaskResult[..., Any], status: TaskResultStatus) -> None:
         object.__setattr__(result, "status", status)
@@ -183,6 +189,14 @@ def _reconnecting(write: Callable[[], T]) -> T:
         _tidy_databases()
         time.sleep(pause)
     return write()
+
+
+def _has_fresh_connections(result: TaskResult[..., Any]) -> bool:
+    """Whether the end of a task can use the connection of its start. A new one takes longer than a short task."""
+    if result.last_attempted_at is None or timezone.now() - result.last_attempted_at > CONNECTION_REUSE_MAX:
+        return False
+    used = [database for database in connections.all(initialized_only=True) if database.connection is not None]
+    return all(database.autocommit and not database.errors_occurred for database in used)
 
 
 def _tidy_databases() -> None:

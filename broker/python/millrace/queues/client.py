@@ -132,8 +132,11 @@ class Client:
         headers: Mapping[str, str | bytes] | None = None,
     ) -> Position:
         """Stores a record on all in-sync replicas. If a broker fails meanwhile, it may be stored twice."""
-        path, body = f"/topics/{quote(topic, safe='')}", {"records": [encode_record(value, key, headers)]}
-        [stored] = self.request("POST", path, body, BINARY)["offsets"]
+        return self.send_encoded(topic, [encode_record(value, key, headers)])
+
+    def send_encoded(self, topic: str, records: list[dict[str, object]]) -> Position:
+        """Stores results of `encode_record` in one request, and returns the position of the first. A refusal stores none."""
+        stored = self.request("POST", f"/topics/{quote(topic, safe='')}", {"records": records}, BINARY)["offsets"][0]
         return Position(stored["partition"], stored["offset"])
 
     def request(self, method: str, path: str, body: object, content_type: str = "application/json") -> Any:

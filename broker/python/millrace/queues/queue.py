@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import quote
 from weakref import WeakKeyDictionary
 
-from millrace.queues.client import Client, Position, RefusedError, UnavailableError
+from millrace.queues.client import Client, Position, RefusedError, UnavailableError, encode_record
 
 DELAY_SECONDS_MAX = 3600
 
@@ -71,10 +71,14 @@ class Queue:
         self, value: str | bytes, *, key: str | bytes | None = None, headers: Mapping[str, str | bytes] | None = None
     ) -> Position:
         """Adds a job, as `Client.send` does."""
+        return self.send_encoded([encode_record(value, key, headers)])
+
+    def send_encoded(self, records: list[dict[str, object]]) -> Position:
+        """Adds jobs, as `Client.send_encoded` does."""
         was_prepared = (self.name, self.topic) in _prepared.get(self.client, ())
         self.prepare()
         try:
-            position = self.client.send(self.topic, value, key=key, headers=headers)
+            position = self.client.send_encoded(self.topic, records)
         except RefusedError as error:
             if error.status != HTTPStatus.NOT_FOUND or not self.create:
                 raise
@@ -87,7 +91,7 @@ class Queue:
             return position
         # The brokers do not create topics on first use, and the topic is missing.
         self.client.request("PUT", self.path, self.definition())
-        return self.client.send(self.topic, value, key=key, headers=headers)
+        return self.client.send_encoded(self.topic, records)
 
     def prepare(self) -> None:
         """Creates the queue once for each client, so that its jobs are kept and counted before the first worker runs."""

@@ -7,8 +7,10 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from django.db import transaction
+from django.db.models import Q
 from django.utils import timezone
 
+from millrace.django import batches
 from millrace.django.framework import TaskResult
 from millrace.django.results import store
 from millrace.django.results.models import StoredTask, rows
@@ -41,39 +43,52 @@ def add(backend: MillraceBackend, result: TaskResult[..., Any], record: str, run
 
 
 def send_after_commit(backend: MillraceBackend, row: StoredTask) -> None:
-    def send_now() -> None:
-        if time.monotonic() < _paused_until.get(backend.alias, 0):
-            return
-        try:
-            send(backend, row)
-        except ApiError as error:
-            if not isinstance(error, RefusedError):
-                _paused_until[backend.alias] = time.monotonic() + PAUSE_SECONDS
-            logger.warning("task %s waits in the database until a worker or millrace_sweep sends it: %s", row, error)
+    def send_now(committed: list[StoredTask]) -> None:
+        for batch in batches.split(committed, lambda row: (row.queue, row.record_json)):
+            if time.monotonic() < _paused_until.get(backend.alias, 0):
+                return
+            try:
+                send(backend, batch)
+            except ApiError as error:
+                if not isinstance(error, RefusedError):
+                    _paused_until[backend.alias] = time.monotonic() + PAUSE_SECONDS
+                others = f" and {len(batch) - 1} more" if len(batch) > 1 else ""
+                logger.warning("task %s%s waits in the database until a worker or millrace_sweep sends it: %s", batch[0], others, error)
 
     # With manual transactions, Django has no hook for the commit, and the sweeper sends the record.
     connection = transaction.get_connection(rows().db)
     if connection.in_atomic_block or connection.get_autocommit():
         # The task is committed, so no error may look like a failure to enqueue.
-        transaction.on_commit(send_now, using=rows().db, robust=True)
+        batches.on_commit(connection, (__name__, backend.alias), row, send_now, robust=True)
 
 
-def send(backend: MillraceBackend, row: StoredTask) -> None:
-    """Sends the record unless another process is doing that. After an `ApiError`, the row is due again soon."""
-    now = timezone.now()
+def send(backend: MillraceBackend, batch: list[StoredTask]) -> None:
+    """Sends one request of `batches.split`, except the rows that another process is sending. After an `ApiError`, they are due again soon."""
+    now, queue = timezone.now(), batch[0].queue
     # Sending takes three requests if it creates the queue.
     lease_end = now + timedelta(seconds=3 * backend.enqueue_client.timeout + PAUSE_SECONDS)
-    if not rows().filter(pk=row.pk, send_at=row.send_at).update(send_at=lease_end, seen_at=now, topic=backend.queue(row.queue).topic):
-        return
+    unchanged = Q(*(Q(pk=row.pk, send_at=row.send_at) for row in batch), _connector=Q.OR)
+    leased = rows().filter(unchanged).update(send_at=lease_end, seen_at=now, topic=backend.queue(queue).topic)
 
-    # A worker can make the row due again before the brokers' response arrives here.
-    unsent = rows().filter(pk=row.pk, send_at=lease_end)
+    # A worker can make a row due again before the brokers' response arrives here.
+    unsent = rows().filter(pk__in=[row.pk for row in batch], send_at=lease_end)
+    if leased < len(batch):
+        own = {str(pk) for pk in unsent.values_list("pk", flat=True)} if leased else set()
+        batch = [row for row in batch if str(row.pk) in own]
+    if not batch:
+        return
     try:
-        backend.send(row.queue, row.record_json)
+        backend.send(queue, *(row.record_json for row in batch))
     except ApiError as error:
-        if isinstance(error, RefusedError) and error.status in PERMANENT_REFUSALS:
-            store.give_up_and_report(store.with_id(row.pk), RefusedError, f"the brokers refuse its record: {error}")
+        if not (isinstance(error, RefusedError) and error.status in PERMANENT_REFUSALS):
+            unsent.update(send_at=timezone.now() + timedelta(seconds=PAUSE_SECONDS))
+            raise
+        if len(batch) == 1:
+            store.give_up_and_report(store.with_id(batch[0].pk), RefusedError, f"the brokers refuse its record: {error}")
             return
-        unsent.update(send_at=timezone.now() + timedelta(seconds=PAUSE_SECONDS))
-        raise
+        # The cause may be only one of the records.
+        for row in batch:
+            row.send_at = lease_end
+            send(backend, [row])
+        return
     unsent.update(send_at=None)

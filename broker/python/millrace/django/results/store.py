@@ -179,6 +179,19 @@ def unused_deliveries(result_id: str, job: Job) -> int | None:
 def start(result: TaskResult[..., Any], job: Job) -> bool:
     """Commits the start of an attempt. Returns False if the task has succeeded before, is cancelled, or has a newer job."""
     selected = with_id(result.id)
+    running = {
+        "status": TaskResultStatus.RUNNING,
+        "position": f"{job.partition}:{job.offset}",
+        "last_attempted_at": result.last_attempted_at,
+        "seen_at": timezone.now(),
+        "topic": job.topic,
+        "finished_at": None,
+    }
+    # A task without any history needs one statement instead of five.
+    new = selected.filter(status=TaskResultStatus.READY, position="", started_at=None, retries=None, worker_ids_json="[]")
+    if new.update(**running, send_at=None, started_at=result.started_at, worker_ids_json=json.dumps(result.worker_ids[-1:])):
+        return True
+
     with _locked(selected) as row:
         if row is None:
             return True
@@ -188,16 +201,8 @@ def start(result: TaskResult[..., Any], job: Job) -> bool:
             return False
         if job.attempts_max == 1 and row.started_at:
             raise Reject("the task has one attempt, which has started before; check its outcome before you retry it in the admin site")
-        selected.update(
-            status=TaskResultStatus.RUNNING,
-            position=f"{job.partition}:{job.offset}",
-            started_at=row.started_at or result.started_at,
-            last_attempted_at=result.last_attempted_at,
-            seen_at=timezone.now(),
-            topic=job.topic,
-            finished_at=None,
-            worker_ids_json=_extended(row.worker_ids_json, result.worker_ids[-1:]),
-        )
+        worker_ids_json = _extended(row.worker_ids_json, result.worker_ids[-1:])
+        selected.update(**running, started_at=row.started_at or result.started_at, worker_ids_json=worker_ids_json)
     return True
 
 
@@ -239,6 +244,12 @@ def end(selected: QuerySet[StoredTask], status: TaskResultStatus, errors: Sequen
             errors_json=_extended(row.errors_json, added),
         )
     return row
+
+
+def succeed(selected: QuerySet[StoredTask], value_json: str) -> None:
+    """As `end` for a success without errors, in one statement."""
+    unfinished = selected.exclude(status=TaskResultStatus.SUCCESSFUL)
+    unfinished.update(status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), return_value_json=value_json, send_at=None)
 
 
 def give_up(selected: QuerySet[StoredTask], kind: type[Exception], reason: str) -> StoredTask | None:

@@ -157,7 +157,7 @@ class Sweeper:
         due = rows().filter(backend=self._backend.alias, queue=name, send_at__lte=timezone.now())
         batch = due.defer("record_json").order_by("send_at")[:BATCH_SIZE]
         for row in batch:
-            outbox.send(self._backend, row)
+            outbox.send(self._backend, [row])
         return len(batch) == BATCH_SIZE
 
     def _resolve(self, name: str) -> Iterator[bool]:
