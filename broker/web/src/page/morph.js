@@ -8,6 +8,9 @@ const keyOf = (node) => (node instanceof Element ? node.getAttribute("data-key")
 /** @param {Element} parent */
 const keyed = (parent) => new Map([...parent.children].filter((child) => keyOf(child) !== null).map((child) => [keyOf(child), child]));
 
+/** @param {Map<string | null, Element>} rows */
+const failing = (rows) => [...rows].flatMap(([key, row]) => (row.querySelector(".error") ? [key] : [])).sort().join();
+
 /** @type {(old: Node, next: Node) => void} */
 function morph(old, next) {
   if (!(old instanceof Element && next instanceof Element)) {
@@ -35,8 +38,8 @@ function morphChildren(old, next) {
   for (const [key, child] of before) if (!after.has(key)) child.remove();
 
   const children = [...next.childNodes];
-  if (old.nodeName === "TBODY" && old.matches(":hover")) {
-    // Rows do not move away from the pointer.
+  if (old.nodeName === "TBODY" && old.matches(":hover") && failing(before) === failing(after)) {
+    // Rows do not move away from the pointer, unless a failure begins or ends.
     const positions = new Map([...before.keys()].map((key, position) => [key, position]));
     children.sort((one, other) => (positions.get(keyOf(one)) ?? positions.size) - (positions.get(keyOf(other)) ?? positions.size));
   }

@@ -100,8 +100,9 @@ export function overview(_address, status) {
 
   const cut = groups.length < status.groups.found && `, ${groups.length} of ${count(status.groups.found)}`;
   const health = status.restricted ? healthAnswers(status, NEEDS_CLUSTER) : clusterAnswer(status);
+  const answers = [groupsAnswer(status.groups), failedAnswer(status.failed_jobs)];
   return [
-    h("ul", { class: "answers", role: "status" }, health, groupsAnswer(status.groups), failedAnswer(status.failed_jobs)),
+    h("ul", { class: "answers", role: "status" }, health, status.failed_jobs.jobs > 0 ? answers.reverse() : answers),
     problems,
     folded.length > 0 && h("details", { "data-key": "problems" }, h("summary", null, plural(folded.length, "more problem")), folded),
     !status.restricted && numbers(status),

@@ -121,7 +121,9 @@ function numbers({ summary, partitions, all_settings: settings, last_write_secon
   /** @param {string} name */
   const setting = (name) => settings?.find((row) => row.name === name)?.value ?? "";
   const [policy, age, size] = ["cleanup.policy", "retention.ms", "retention.bytes"].map(setting);
-  const limits = [size !== "-1" && `at most ${bytes(Number(size))} per partition`, policy.includes("compact") && "compacted", setting("retention.queue") !== "" && "longer for unfinished jobs"];
+  const isDefault = settings?.find((row) => row.name === "retention.ms")?.source === "DEFAULT_CONFIG";
+  const unread = isDefault ? "14d if a group has not read them, jobs until they are finished" : age !== "-1" && "also for unread records";
+  const limits = [unread, size !== "-1" && `at most ${bytes(Number(size))} per partition`, policy.includes("compact") && "compacted", !isDefault && setting("retention.queue") !== "" && "longer for unfinished jobs"];
   const kept = policy.includes("delete") ? tile("Retention", withUnit("retention.ms", age) ?? `${age} ms`, ...limits) : tile("Retention", policy ? "compacted" : "no limit");
   return h(
     "dl",
@@ -131,6 +133,7 @@ function numbers({ summary, partitions, all_settings: settings, last_write_secon
     tile("Last write", lastWrite(summary.records, lastWriteSeconds), summary.records !== 0 && "by the largest timestamp"),
     tile("Partitions", count(summary.partitions), trouble(summary) ?? `${plural(partitions[0]?.replicas.length ?? 0, "replica")}, in sync`),
     settings && kept,
+    settings && setting("flush.messages") !== "1" && tile("Sync of each record", "off", "a power failure can lose records"),
   );
 }
 

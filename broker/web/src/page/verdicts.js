@@ -31,18 +31,27 @@ function cause(group, now) {
   return [progress ?? verdict, skips, lost, risk].filter(Boolean).join(". ");
 }
 
+/** @param {Summary} group */
+const lagLevel = (group) => (group.problem || missesRecords(group) ? "warning" : group.unknown || group.cause === "catching-up" ? "" : "good");
+
 /**
  * The worse of the levels of a group's lag and of its jobs.
  * @param {Summary} group
  */
 export function levelOf(group) {
-  const lag = group.problem || missesRecords(group) ? "warning" : group.unknown || group.cause === "catching-up" ? "" : "good";
-  const levels = group.type === "share" ? [lag, queueState(group).level] : [lag];
+  const levels = group.type === "share" ? [lagLevel(group), queueState(group).level] : [lagLevel(group)];
   return ["error", "warning", ""].find((level) => levels.includes(level)) ?? "good";
 }
 
-/** @type {(group: Summary, now: number) => string} */
-export const verdict = (group, now) => [group.type === "share" && queueState(group).text, cause(group, now)].filter(Boolean).join(" ");
+/**
+ * Without its last full stop. Good news about the lag would contradict trouble with the jobs.
+ * @type {(group: Summary, now: number) => string}
+ */
+export function verdict(group, now) {
+  const { level, text } = group.type === "share" ? queueState(group) : { level: "", text: "" };
+  if (text && ["error", "warning"].includes(level) && lagLevel(group) === "good") return text.slice(0, -1);
+  return [text, cause(group, now)].filter(Boolean).join(" ");
+}
 
 /**
  * The lag in records. Without a commit, it can include records that the group will never read.
