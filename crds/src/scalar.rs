@@ -78,6 +78,8 @@ impl fmt::Display for Scalar {
         match self {
             Self::Bool(value) => write!(f, "{value}"),
             Self::Int(value) => write!(f, "{value}"),
+            // Helm and JavaScript round the largest number, which is Kafka's "never", to the next float.
+            Self::Float(value) if value.to_bits() == (i64::MAX as f64).to_bits() => write!(f, "{}", i64::MAX),
             Self::Float(value) => write!(f, "{value}"),
             Self::Text(value) => f.write_str(value),
             Self::Other(value) => write!(f, "{value}"),
@@ -106,6 +108,14 @@ mod tests {
         let values: Vec<Scalar> = serde_yaml::from_str("[60000, 0.5, true, 'compact', -1]").unwrap();
         let texts: Vec<String> = values.iter().map(Scalar::to_string).collect();
         assert_eq!(texts, ["60000", "0.5", "true", "compact", "-1"]);
+    }
+
+    #[test]
+    fn the_largest_number_survives_a_float() {
+        for rounded in ["9223372036854776000", "9223372036854775808", "9.223372036854776e+18"] {
+            assert_eq!(serde_yaml::from_str::<Scalar>(rounded).unwrap().to_string(), "9223372036854775807");
+        }
+        assert_eq!(Scalar::Float(1e19).to_string(), "10000000000000000000");
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct DeadLetter {
     pub delivery_count: Option<i16>,
     /// The broker's text: the record was rejected, or delivered too often.
     pub message: Option<String>,
-    /// The worker's text, such as an exception.
+    /// The worker's text, such as an exception, without the colors of a terminal.
     pub reason: Option<String>,
     /// The other headers with the prefix, by the rest of their names.
     pub details: Vec<(String, String)>,
@@ -60,7 +60,7 @@ impl DeadLetter {
             offset: offset?.parse().ok().filter(|offset| *offset >= 0)?,
             delivery_count: delivery_count.and_then(|count| count.parse().ok()),
             message,
-            reason,
+            reason: reason.as_deref().map(crate::escape::without_colors),
             details,
         })
     }

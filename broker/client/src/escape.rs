@@ -16,6 +16,41 @@ pub fn text(text: &str) -> Cow<'_, str> {
     replace(text, is_unsafe, |out, letter| out.extend(letter.escape_default()))
 }
 
+/// White space other than ASCII's, and characters without width. Input methods and web pages add them.
+pub(crate) fn is_invisible(letter: char) -> bool {
+    let has_no_width = matches!(
+        letter,
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
+    );
+    has_no_width || (letter.is_whitespace() && !matches!(letter, ' ' | '\t' | '\u{c}'))
+}
+
+/// As [`text`], and with invisible characters, because they can be the cause of an error that quotes them.
+#[must_use]
+pub fn visible(text: &str) -> Cow<'_, str> {
+    replace(
+        text,
+        |letter| is_unsafe(letter) || is_invisible(letter),
+        |out, letter| out.extend(letter.escape_default()),
+    )
+}
+
+/// The text without the sequences that color it in a terminal.
+#[must_use]
+pub fn without_colors(text: &str) -> String {
+    const START: &str = "\u{1b}[";
+    let mut parts = text.split(START);
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let command = part.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == ';');
+        match command.strip_prefix(['m', 'K']) {
+            Some(rest) => plain.push_str(rest),
+            None => plain.extend([START, part]),
+        }
+    }
+    plain
+}
+
 /// JSON of the same value, without unsafe characters. `serde_json` escapes only those below the space.
 #[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
@@ -49,19 +84,6 @@ pub fn is_binary(bytes: &[u8]) -> bool {
     !std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_control))
 }
 
-/// Any text as one word of a suggested command.
-#[must_use]
-pub fn shell_word(text: &str) -> Cow<'_, str> {
-    // Only a zero byte is an error.
-    shlex::Quoter::new().allow_nul(true).quote(text).unwrap_or_default()
-}
-
-/// An option of a suggested command with its value, which must not look like another option.
-#[must_use]
-pub fn shell_option(option: &str, value: &str) -> String {
-    format!("{option}{}{}", if value.starts_with('-') { '=' } else { ' ' }, shell_word(value))
-}
-
 /// The start of a text from a file, for an error message.
 #[must_use]
 pub fn excerpt(text: &str) -> String {
@@ -80,9 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_is_joined_to_a_value_with_a_leading_hyphen() {
-        assert_eq!(shell_option("--group", "-x"), "--group=-x");
-        assert_eq!(shell_option("--group", "a b"), "--group 'a b'");
+    fn errors_name_invisible_characters() {
+        assert_eq!(visible("orders\u{200b}\u{a0}\n größe"), r"orders\u{200b}\u{a0}\n größe");
+    }
+
+    #[test]
+    fn colors_are_removed() {
+        assert_eq!(without_colors("\u{1b}[1;31mError\u{1b}[0m: disk\u{1b}[m\u{1b}[K [1m"), "Error: disk [1m");
+        assert_eq!(without_colors("a\u{1b}[2J\u{1b}["), "a\u{1b}[2J\u{1b}[");
     }
 
     #[test]

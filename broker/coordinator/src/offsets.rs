@@ -232,6 +232,17 @@ impl Shard {
         }
     }
 
+    /// Adds the time of each commit, which Kafka's response lacks.
+    pub fn add_commit_times(&self, response: &mut OffsetFetchResponseGroup) {
+        for topic in &mut response.topics {
+            for partition in &mut topic.partitions {
+                let committed =
+                    self.committed.offset(&response.group_id, &topic.name, partition.partition_index);
+                partition.commit_timestamp = committed.map_or(0, |committed| committed.commit_timestamp);
+            }
+        }
+    }
+
     pub(crate) fn delete_offsets(
         &self,
         request: OffsetDeleteRequest,
@@ -418,6 +429,6 @@ fn fetched_partition(
         committed_offset: committed.map_or(NO_OFFSET, |committed| committed.offset),
         committed_leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
         metadata: Some(committed.map(|committed| committed.metadata.clone()).unwrap_or_default()),
-        error_code: ErrorCode::NONE,
+        ..OffsetFetchResponsePartitions::default()
     }
 }

@@ -1,7 +1,7 @@
 //! The commands that help after a stop, an interrupted promotion, or late records.
 
-use millrace_client::escape::shell_option;
 use millrace_metadata::config::MirrorPhase;
+use millrace_protocol::shell;
 
 use crate::report::{GroupState, Report};
 use crate::state::{self, IGNORE_SCHEMAS, MirrorTopic, has_stopped};
@@ -54,7 +54,7 @@ fn for_groups(verdict: &Verdict<'_>) -> Vec<String> {
             "to move '{}' again before the promotion, run `millrace kafka-consumer-groups --bootstrap-server TARGET \
              --delete-offsets {} --topic {topic}`, and wait until it is ready",
             group.name,
-            shell_option("--group", group.name)
+            shell::option("--group", group.name)
         )
     }));
     if verdict.lag.is_some() && verdict.groups.is_empty() && topic != millrace_schemas::TOPIC {

@@ -1,10 +1,10 @@
 //! Decides what is ready, blocked or left behind, before, during and after a promotion. It depends only on the present state of
 //! both sides, because a team can return to the source at any time. `status` and `promote` only show the result.
 
-use millrace_client::escape::{shell_option, shell_word};
 use millrace_client::search::Pattern;
 use millrace_client::units;
 use millrace_metadata::config::MirrorPhase;
+use millrace_protocol::shell;
 use serde::Serialize;
 
 use crate::facts::Facts;
@@ -242,7 +242,7 @@ pub fn judge<'a>(facts: &'a Facts, terms: &Terms<'_>) -> Vec<Verdict<'a>> {
                 "it is already promoted, and the source has {}; stop the source's producers, see `millrace mirror status`, and \
                  promote the other topics with {}",
                 units::plural(verdict.late_records, "late record"),
-                shell_option("--exclude", verdict.topic)
+                shell::option("--exclude", verdict.topic)
             );
             verdict.block(Kind::Late, message);
         }
@@ -255,7 +255,7 @@ pub fn judge<'a>(facts: &'a Facts, terms: &Terms<'_>) -> Vec<Verdict<'a>> {
             is_current: facts.is_current(unmirrored.key, unmirrored.selection.surveyed_ms),
             ..Verdict::default()
         };
-        let exclude = shell_option("--exclude", unmirrored.topic);
+        let exclude = shell::option("--exclude", unmirrored.topic);
         let message = format!("it needs a mirror or {exclude}, because {}", unmirrored.reason);
         verdict.block(Kind::Unmirrored, message);
         verdicts.push(verdict);
@@ -425,9 +425,8 @@ fn judge_group<'a>(
     {
         warnings.push(format!(
             "the source has deleted the commits of the group '{name}', which continues at the copied ones; to delete those too, \
-             run `millrace groups delete {} --topic {}`",
-            shell_word(name),
-            verdict.topic
+             run `{}`",
+            shell::command("groups delete", name, &[("--topic", verdict.topic)])
         ));
     }
     let source_id = verdict.mirror.map(|mirror| &mirror.state.source_cluster_id);
@@ -476,7 +475,7 @@ fn blocker_of_group(
     let choice = terms.choice(name);
     let uses_source = choice == Some(Choice::Source);
     let [ignore, use_source, use_target] =
-        ["--ignore-group", "--use-source", "--use-target"].map(|option| shell_option(option, name));
+        ["--ignore-group", "--use-source", "--use-target"].map(|option| shell::option(option, name));
     let differs =
         group.has_source_commits && (group.has_own_commits || (group.has_target_members && group.is_behind));
 
@@ -529,7 +528,7 @@ fn blocker_of_group(
     let is_idle = report.observed_ms - group.active_ms >= terms.quiet_ms;
     let is_resting = is_idle || group.state(report.observed_ms) == GroupState::Uncommitted;
     if is_resting && needs_start && !group.uncommitted.is_empty() {
-        return Some((Kind::Uncommitted, uncommitted_text(topic, report, &shell_word(name), group)));
+        return Some((Kind::Uncommitted, uncommitted_text(topic, report, name, group)));
     }
     if !is_idle {
         let remaining = units::duration(terms.quiet_ms - (report.observed_ms - group.active_ms).max(0));
@@ -553,7 +552,7 @@ fn repeats_text(group: &Group) -> String {
     )
 }
 
-fn uncommitted_text(topic: &str, report: &Report, word: &str, group: &Group) -> String {
+fn uncommitted_text(topic: &str, report: &Report, name: &str, group: &Group) -> String {
     let partitions =
         report.partitions.iter().filter(|progress| group.uncommitted.contains(&progress.partition));
     let ranges = Vec::from_iter(partitions.take(PARTITIONS_NAMED_MAX).map(|progress| {
@@ -562,8 +561,13 @@ fn uncommitted_text(topic: &str, report: &Report, word: &str, group: &Group) -> 
     }));
     let numbers = Vec::from_iter(group.uncommitted.iter().map(ToString::to_string)).join(",");
     format!(
-        "has no commit in {}; choose its start with `millrace groups reset {word} --topic {topic}:{numbers} --to earliest`, or latest",
-        ranges.join(", ")
+        "has no commit in {}; choose its start with `{}`, or latest",
+        ranges.join(", "),
+        shell::command(
+            "groups reset",
+            name,
+            &[("--topic", &format!("{topic}:{numbers}")), ("--to", "earliest")]
+        )
     )
 }
 

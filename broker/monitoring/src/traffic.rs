@@ -128,18 +128,22 @@ pub struct ClientRates {
     /// In milliseconds since 1970.
     pub last_used_ms: i64,
     folded_ids: BTreeSet<i32>,
+    /// The folded ids that are the largest on some broker.
+    weights: BTreeMap<String, i64>,
 }
 
 impl ClientRates {
-    /// How many client ids the row sums up, as in `2 ids`. `None` if its id has no generated part.
+    /// The client ids that the row sums up, as in `2 ids, largest web-1`. `None` if its key has the whole id.
     #[must_use]
     pub fn folded(&self) -> Option<String> {
-        match self.folded_ids.len() {
-            0 => None,
-            1 => Some("1 id".to_owned()),
-            ids @ ..FOLDED_IDS_MAX => Some(format!("{ids} ids")),
-            ids => Some(format!("at least {ids} ids")),
-        }
+        let count = match self.folded_ids.len() {
+            0 => return None,
+            1 => "1 id".to_owned(),
+            ids @ ..FOLDED_IDS_MAX => format!("{ids} ids"),
+            ids => format!("at least {ids} ids"),
+        };
+        let largest = self.weights.iter().max_by_key(|(_, weight)| **weight);
+        Some(count + &largest.map(|(id, _)| format!(", largest {id}")).unwrap_or_default())
     }
 
     /// Whether the client has done anything in the measured time.
@@ -175,6 +179,10 @@ impl ClientRates {
         self.totals = self.totals.plus(&Counters::of(entry));
         self.last_used_ms = self.last_used_ms.max(entry.last_used_ms);
         self.folded_ids.extend(&entry.folded_ids);
+        if !entry.largest_id.is_empty() {
+            let weight = self.weights.entry(entry.largest_id.clone()).or_default();
+            *weight = weight.saturating_add(entry.largest_weight);
+        }
     }
 }
 
@@ -221,6 +229,11 @@ fn sum_up<'a>(increases: impl Iterator<Item = (&'a ClientEntry, Counters, Durati
         }
     }
     rows.extend(clients.values().filter(|client| !with_topics.contains(&client.key)).cloned());
+    for row in rows.iter_mut().filter(|row| row.folded_ids.len() == 1) {
+        if let Some((id, _)) = row.weights.pop_first() {
+            (row.key.client, row.folded_ids) = (id, BTreeSet::new());
+        }
+    }
 
     rows.sort_by(|one, other| {
         let by_rate = other.bytes_in.total_cmp(&one.bytes_in).then(other.bytes_out.total_cmp(&one.bytes_out));

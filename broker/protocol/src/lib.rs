@@ -9,6 +9,7 @@ pub mod message;
 pub mod messages;
 pub mod mirror;
 pub mod records;
+pub mod shell;
 mod streams_key;
 pub mod wire;
 

@@ -36,7 +36,7 @@ const NULL_WHERE_ABSENT: [(&str, VersionRange); 4] = [
 ];
 
 /// Tagged fields that the crate ignores in versions without them. Here they are an error, as in Kafka.
-const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 19] = [
+const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 20] = [
     ("BeginQuorumEpochResponse", "node_endpoints"),
     ("BrokerHeartbeatRequest", "offline_log_dirs"),
     ("BrokerHeartbeatRequest", "cordoned_log_dirs"),
@@ -51,6 +51,7 @@ const IGNORED_BY_KAFKA_PROTOCOL: [(&str, &str); 19] = [
     ("OffsetFetchRequest", "include_verdicts"),
     ("OffsetFetchRequest", "include_charts"),
     ("OffsetFetchRequest", "only_commits"),
+    ("OffsetFetchRequest", "include_commit_times"),
     ("OffsetFetchResponse", "group_topics"),
     ("OffsetFetchResponse", "verdicts"),
     ("ProduceResponse", "current_leader"),

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use millrace_client::escape;
 use owo_colors::OwoColorize;
 
 use self::checker::{Checker, Finding, invalid_configs, notes, too_many_partitions};
 use super::print;
 use crate::manifests;
-use crate::model::printable::printable;
 
 /// Of each part of a finding. Messages quote values, which can be as large as the file.
 const LETTERS_MAX: usize = 1000;
@@ -28,7 +28,7 @@ pub(super) struct CheckArgs {
     against: Vec<PathBuf>,
 }
 
-/// The exit code is 1 if a manifest is invalid.
+/// The exit code is 1 if a manifest is invalid, or if there is none.
 pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let manifests = manifests::read(&args.filename)?;
     let before = manifests::read(&args.against)?;
@@ -43,6 +43,8 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     }
     print_findings(&notes(&manifests))?;
     let ours = manifests.iter().filter(|manifest| manifest.is_ours()).count();
+    // In a pipeline, the previous command may have failed.
+    anyhow::ensure!(ours > 0, "found no resources of millrace.dev; nothing was checked");
     let others = manifests.len() - ours;
     let skipped = if others > 0 { format!(", {others} of other kinds skipped") } else { String::new() };
     let are = if ours == 1 { "resource is" } else { "resources are" };
@@ -71,8 +73,8 @@ fn shortened(text: &str) -> String {
     let head = text.char_indices().nth(LETTERS_MAX / 2);
     match head.zip(text.char_indices().nth_back(LETTERS_MAX / 2)) {
         Some(((head, _), (tail, _))) if head < tail => {
-            printable(&format!("{}...{}", &text[..head], &text[tail..]))
+            escape::visible(&format!("{}...{}", &text[..head], &text[tail..])).into_owned()
         }
-        _ => printable(text),
+        _ => escape::visible(text).into_owned(),
     }
 }

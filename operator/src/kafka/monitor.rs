@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::{
-    Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, RecordsAtRisk,
-    TopicPartition,
+    Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, CreatedTopic, Growth, GrowthError,
+    NewPartitions, NewTopic, RecordsAtRisk, Refusal, TopicPartition,
 };
 use millrace_metadata::config::EARLIEST_TOPICS;
 use millrace_protocol::groups::Verdict;
@@ -136,6 +136,7 @@ pub(crate) struct ClusterMonitor {
     /// The second batcher of each pair only validates.
     create_topics: [Batcher<NewTopic, Result<CreatedTopic, ClientError>>; 2],
     alter_topics: [Batcher<ConfigOperations, Result<(), ClientError>>; 2],
+    add_partitions: [Batcher<NewPartitions, Result<(), ClientError>>; 2],
     count_at_risk: Batcher<ConfigOperations, Result<Option<RecordsAtRisk>, ClientError>>,
     describe_brokers: Batcher<(), Result<Vec<BrokerNode>, ClientError>>,
     observe_groups: Batcher<GroupQuery, Result<GroupObservation, ClientError>>,
@@ -187,6 +188,18 @@ impl ClusterMonitor {
                 Batcher::start(BATCH_MAX, move |changes| {
                     let admin = admin.clone();
                     async move { topics::alter_all_configs(&admin, changes, validate_only).await }
+                })
+            }),
+            add_partitions: [false, true].map(|validate_only| {
+                let admin = admin.clone();
+                Batcher::start(BATCH_MAX, move |changes: Vec<NewPartitions>| {
+                    let (admin, count) = (admin.clone(), changes.len());
+                    async move {
+                        match admin.create_partitions(changes, validate_only).await {
+                            Ok(results) => results.into_iter().map(|(_, result)| result).collect(),
+                            Err(error) => vec![Err(error); count],
+                        }
+                    }
                 })
             }),
             count_at_risk: Batcher::start(BATCH_MAX, move |changes: Vec<ConfigOperations>| {
@@ -360,6 +373,21 @@ impl ClusterMonitor {
         validate_only: bool,
     ) -> Result<CreatedTopic, ClientError> {
         self.create_topics[usize::from(validate_only)].call(topic).await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// As [`Admin::grow_topic`].
+    pub(crate) async fn grow_topic(
+        &self,
+        growth: &Growth,
+        validate_only: bool,
+    ) -> Result<Option<Refusal>, GrowthError> {
+        let add = |change, validate_only: bool| async move {
+            self.add_partitions[usize::from(validate_only)]
+                .call(change)
+                .await
+                .unwrap_or(Err(ClientError::Closed))
+        };
+        self.admin.grow_topic_with(growth, validate_only, add).await
     }
 
     pub(crate) async fn alter_topic(

@@ -30,7 +30,7 @@ fn valid_manifests_are_counted_and_errors_name_the_field() {
 }
 
 #[test]
-fn without_topics_and_groups_there_is_nothing_to_apply() {
+fn without_resources_there_is_nothing_to_apply_or_check() {
     let scratch = tempfile::tempdir().unwrap();
     let file = scratch.path().join("topic.yaml");
     std::fs::write(&file, "apiVersion: kafka.strimzi.io/v1\nkind: KafkaTopic\nmetadata: {name: a}\n")
@@ -42,6 +42,28 @@ fn without_topics_and_groups_there_is_nothing_to_apply() {
         "{}",
         applied.err
     );
+
+    std::fs::write(&file, "").unwrap();
+    let checked = check(&file, &[]);
+    assert!(
+        checked.code == 1 && checked.err.contains("found no resources"),
+        "{}{}",
+        checked.out,
+        checked.err
+    );
+}
+
+#[test]
+fn the_largest_number_survives_helm_and_an_error_names_an_invisible_character() {
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("topic.yaml");
+    let checked = |config: &str| {
+        std::fs::write(&file, topic("a", &format!("partitions: 1, config: {{{config}}}"))).unwrap();
+        check(&file, &[])
+    };
+    assert_eq!(checked("flush.messages: 9223372036854776000").out, "1 resource is valid\n");
+    let refused = checked("cleanup.policy: compact\u{200b}");
+    assert!(refused.code == 1 && refused.err.contains(r"compact\u{200b}"), "{}", refused.err);
 }
 
 #[test]

@@ -250,6 +250,27 @@ fn apply_needs_few_requests_to_count_the_records_of_a_hundred_topics() {
 }
 
 #[test]
+fn apply_needs_few_requests_to_grow_a_hundred_topics() {
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let broker = Millrace::start(&[&format!("http.listen={http}")]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    let write = |spec: &str| {
+        cluster.write(&String::from_iter(
+            (0..100).map(|number| fixture::topic(&format!("topic-{number}"), spec)),
+        ));
+    };
+    write("partitions: 1");
+    assert_eq!(cluster.apply(&[]).code, 0);
+
+    write("partitions: 2");
+    let (output, mut sent) = requests_during(http, || cluster.apply(&[]));
+    assert_eq!(output.out.matches("2 partitions, 1 replicas").count(), 100, "{}{}", output.out, output.err);
+    // This API has one topic. Its requests are in flight together.
+    assert_eq!(sent.remove("DescribeGrowth"), Some(100));
+    assert!(sent["CreatePartitions"] > 0 && sent.values().all(|count| *count < 60), "{sent:?}");
+}
+
+#[test]
 fn apply_needs_few_requests_for_a_hundred_groups() {
     let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let broker = Millrace::start(&[&format!("http.listen={http}")]);

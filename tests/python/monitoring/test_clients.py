@@ -129,13 +129,13 @@ def test_one_command_names_the_largest_writer_the_throttled_one_and_the_librarie
     rows = {(row["user"], row["client"]): row for row in cluster.clients(interval="5s") if row["topic"]}
 
     web = max(rows.values(), key=lambda row: row["bytes_in"])
-    assert (web["user"], web["client"], web["address"], web["topic"]) == ("shop", "web-*", "127.0.0.1", "orders")
+    assert (web["user"], web["client"], web["address"], web["topic"]) == ("shop", "web-7d9c8b6f5d-x2x4z", "127.0.0.1", "orders")
     assert 350_000 < web["bytes_in"] < 650_000 and web["records_per_batch"] > 2
     assert 350_000 < rows["billing", ODD_ID]["bytes_out"] < 650_000
     assert {key: row["quota"] for key, row in rows.items() if row["quota"]} == {("import", "nightly-import"): "producer_byte_rate"}
     assert rows["import", "nightly-import"]["throttled"] > 0.5
 
-    per_request, legacy = (rows[user, "kafka-python-producer-*"] for user in ["billing", "legacy"])
+    per_request, legacy = rows["billing", "kafka-python-producer-*"], rows["legacy", "kafka-python-producer-1"]
     assert per_request["library"].startswith("kafka-python 3.") and per_request["new_connections"] > 0
     assert (legacy["library"], legacy["records_per_batch"], legacy["new_connections"]) == (None, 1, 0)
     assert len(rows) == 5, "followers are not clients"
@@ -210,7 +210,7 @@ def test_the_page_of_a_topic_has_its_clients(cluster, user, expected):
         page.get_by_text(re.compile(r"^\d\ss ago$")).first.wait_for()
         page.screenshot(path=OUTPUT / f"clients-{user}.png")
         assert table.locator("tbody tr").count() == expected
-        assert ("web-*" in table.inner_text()) == (user == "admin")
+        assert ("web-7d9c8b6f5d-x2x4z" in table.inner_text()) == (user == "admin")
 
 
 def test_a_broker_that_does_not_answer_is_named(cluster):
@@ -218,5 +218,5 @@ def test_a_broker_that_does_not_answer_is_named(cluster):
 
     done = cluster.attempt("admin", "clients", "--long", "--interval", "1s")
 
-    assert done.returncode == 0 and "web-*" in done.stdout, done.stderr
+    assert done.returncode == 0 and "web-7d9c8b6f5d-x2x4z" in done.stdout, done.stderr
     assert "broker 2" in done.stderr

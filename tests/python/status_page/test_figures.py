@@ -164,19 +164,53 @@ def test_an_empty_list_of_clients_says_that_it_has_only_those_of_the_user(page, 
 
 
 def test_the_largest_writer_comes_first_also_between_its_bursts(page, shop):
-    for client, records in [("bursts", 500), ("store-101", 50), ("store-202", 50)]:
+    for client, records in [("bursts", 500), ("store-101", 50), ("store-202", 60)]:
         shop.run(f"produce orders -X client.id={client}", ("x" * 999 + "\n") * records)
     for client in ["first", "second"]:
         shop.run(f"consume orders --to latest -X client.id={client}")
 
     rows = json.loads(shop.out("clients --topic orders -o json"))
-    assert [(row["client"], row["folded"]) for row in rows[:2]] == [("bursts", None), ("store-*", "2 ids")]
+    assert [(row["client"], row["folded"]) for row in rows[:2]] == [("bursts", None), ("store-*", "2 ids, largest store-202")]
     assert rows[0]["bytes_in"] > 4 * rows[1]["bytes_in"] > 0
     page.goto("/#topic=orders&tab=clients")
     page.get_by_text("A * replaces the numbers").wait_for()
     names = page.get_by_role("table", name="Clients").locator("tbody th").all_inner_texts()
-    assert [name.split("\n")[0].strip() for name in names[:2]] == ["bursts", "store-* (2 ids)"]
+    assert [name.split("\n")[0].strip() for name in names[:2]] == ["bursts", "store-* (2 ids, largest store-202)"]
     assert page.locator("td[data-label=Written]").first.inner_text() != "0\u00a0B/s"
+
+
+def test_the_header_of_a_topic_says_how_long_unread_records_wait_and_if_syncs_are_off(page, shop):
+    shop.run("topics create plain")
+    shop.run("topics create metrics --config retention.ms=7d --config flush.messages=9223372036854775807")
+    page.goto("/#topic=plain")
+    page.get_by_text("14d if a group has not read them").wait_for()
+    assert "Sync" not in page.inner_text(".numbers")
+    page.goto("/#topic=metrics")
+    page.get_by_text("also for unread records").wait_for()
+    assert tile(page, "Sync of each record") == "off"
+
+
+def test_a_failure_comes_first_under_the_pointer_and_has_one_sentence_without_colors(page, shop):
+    shop.run("produce orders", "order\n" * 10)
+    shop.run("config set group billing consumer.patience.ms=1000")
+    shop.run("consume orders --group billing --from-beginning --count 1")
+    shop.run("queues create mails --yes")
+    shop.run("config set group mails share.delivery.count.limit=2 share.retry.backoff.ms=0")
+    page.goto("/")
+    table = page.get_by_role("table", name="Groups and queues")
+    table.locator("tbody tr:first-child .warning").wait_for(timeout=60_000)
+    table.locator("tbody tr").first.hover()
+
+    # The first job succeeds, so the missing command fails only the second one.
+    shop.run("produce mails", "true\nmissing\n")
+    script = """read -r job; $job 2>/dev/null || { printf '\\033[31mno mailer\\033[0m' >&2; exit 127; }"""
+    worker = subprocess.run([*shop.argv("consume mails --queue mails --until-end"), "--exec", script], capture_output=True, text=True, timeout=60, check=False)
+    assert "has failed in attempt 2" in worker.stderr and "cannot start" not in worker.stderr, worker.stderr
+
+    table.locator("tbody tr:first-child").get_by_text("1 job has failed", exact=True).wait_for(timeout=60_000)
+    assert page.locator(".answers li").nth(1).inner_text().startswith("1 job has failed.")
+    page.goto("/#group=mails")
+    page.get_by_text("exit status 127: no mailer", exact=True).first.wait_for()
 
 
 def test_a_reset_is_not_reading(page, shop):

@@ -218,5 +218,5 @@ def test_it_shows_a_queue_with_its_members_and_waiting_dead_letters(page, fixtur
     assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
 
     fixture.run("topics", "create", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
-    page.get_by_text("1 job has failed. No job is waiting.").wait_for()
+    page.get_by_text("1 job has failed.", exact=True).wait_for()
     assert page.locator(".good").count() == 0

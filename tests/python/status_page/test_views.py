@@ -290,7 +290,7 @@ def test_every_view_fits_a_phone_and_offers_commands_that_exist(page: Page, shop
         "": "2 jobs have failed.",
         "topics=mails": "dlq.mails",
         "groups=audit": "audit",
-        "queues": "2 jobs have failed.",
+        "queues": "2 jobs have failed",
         "schemas": "mails-value",
         "subject=mails-value": "Version 1",
         "brokers": "serves this page",

@@ -233,6 +233,29 @@ fn the_exit_status_follows_the_health() {
 }
 
 #[test]
+fn a_topic_with_two_replicas_in_a_new_cluster_has_warnings_before_a_broker_stops() {
+    let cluster = Cluster::start(3, &[]);
+    let (status, _, warning) = until("the cluster requires two replicas", || {
+        Some(output(&cluster, "topics create pair --replicas 2 --dry-run"))
+            .filter(|(_, _, err)| err.contains("warning"))
+    });
+    assert!(status == 0 && warning.contains("3 replicas, or set its min.insync.replicas to 1"), "{warning}");
+
+    assert_eq!(output(&cluster, "topics create pair --replicas 2").2, warning);
+    assert_eq!(output(&cluster, "topics create chosen --replicas 2 --config min.insync.replicas=2").2, "");
+    let health = ok(&cluster, "cluster health --wait");
+    assert_eq!(
+        health.matches("refuse writes while one broker is down: 1, such as pair").count(),
+        1,
+        "{health}"
+    );
+    ok(&cluster, "config set topic pair min.insync.replicas=1");
+    until("the warning ends", || {
+        (!ok(&cluster, "cluster health --wait").contains("refuse writes")).then_some(())
+    });
+}
+
+#[test]
 fn health_waits_for_a_broker_that_has_not_started() {
     let (address, directory) = (local_address(), tempfile::tempdir().unwrap());
     let mut wait = Command::new(paths::millrace());

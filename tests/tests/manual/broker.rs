@@ -7,10 +7,13 @@ use millrace_client::{
     AcknowledgeType, Admin, Client, ClientConfig, CommittedOffset, QuotaEntity, ShareConsumer,
     ShareConsumerConfig, TopicPartition,
 };
+use millrace_metadata::image::registered_features;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use millrace_protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use millrace_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use millrace_protocol::messages::scheduled_jobs::{ScheduledJob, ScheduledJobsRequest};
 use millrace_tests::manual::{check_page, metrics_table, table};
 use millrace_tests::{
@@ -52,11 +55,9 @@ fn the_page_of_apis_is_current() {
         table(["key", "API", "client listener", "controller listener"], rows)
     };
     let (kafkas, own) = (rows(true), rows(false));
-    let features = responses[0].supported_features.iter();
-    let features = table(
-        ["feature", "levels"],
-        features.map(|it| [format!("`{}`", it.name), range(it.min_version, it.max_version)]),
-    );
+    // ApiVersions lists those that Kafka lacks only while their level is above 0.
+    let features = registered_features().map(|(name, min, max)| [format!("`{name}`"), range(min, max)]);
+    let features = table(["feature", "levels"], features);
     let page = format!(
         "# Supported APIs
 
@@ -83,7 +84,8 @@ Brokers, the command line and the operator send these, and only if ApiVersions l
 {own}
 ## Features
 
-`millrace kafka-features --bootstrap-server localhost:9092 describe` prints the levels that a cluster uses.
+`millrace kafka-features --bootstrap-server localhost:9092 describe` prints the levels that a cluster uses. Only Millrace has \
+the features after `streams.version`, and the command lists them only above level 0.
 
 {features}"
     );
@@ -135,11 +137,14 @@ fn the_page_of_metrics_is_current() {
     // The metrics of certificates need a listener with TLS, and a connection that it refuses.
     // Those of tokens need one with OAUTHBEARER, and those of backups a store.
     let store = tempfile::tempdir().unwrap();
-    let (pki, [plain, tls, sasl, http_of_tls]) = (Pki::default(), [(); 4].map(|()| local_address()));
+    let (pki, [plain, tls, sasl, passwords, http_of_tls]) =
+        (Pki::default(), [(); 5].map(|()| local_address()));
     pki.write("jwks.json", r#"{"keys":[]}"#);
     pki.issue("broker", "ca");
     let settings = [
-        format!("listeners=PLAINTEXT://{plain},SSL://{tls},SASL_SSL://{sasl}"),
+        format!("listeners=PLAINTEXT://{plain},SSL://{tls},SASL_SSL://{sasl},SASL_PLAINTEXT://{passwords}"),
+        "listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN".to_owned(),
+        r#"listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_shop="right";"#.to_owned(),
         "sasl.enabled.mechanisms=OAUTHBEARER".to_owned(),
         format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", pki.path("jwks.json").display()),
         "sasl.oauthbearer.expected.issuer=shop".to_owned(),
@@ -154,6 +159,13 @@ fn the_page_of_metrics_is_current() {
         r#"{"revision":1,"phase":"copying","source_cluster_id":"a","source_topic_id":"","partitions":1}"#;
     secured.create_topic("mirrored", &[("mirror.source", "old"), ("mirror.state", state)]);
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
+
+    for password in ["right", "wrong"] {
+        let mut connection = Connection::open(passwords);
+        connection.request(&SaslHandshakeRequest { mechanism: "PLAIN".to_owned() }, 1);
+        let login = SaslAuthenticateRequest { auth_bytes: format!("\0shop\0{password}").into() };
+        assert_eq!(connection.request(&login, 2).error_code.is_ok(), password == "right");
+    }
 
     secured.create_topic("full", &[("backlog.max.bytes", "0")]);
     let jobs = vec![ScheduledJob { delay_ms: 86_400_000, ..Default::default() }];
@@ -225,8 +237,8 @@ fn the_page_of_metrics_is_current() {
         "# Metrics of the broker
 
 Each broker serves these at `/metrics` on port 9644 (`http.listen`). Names that start with `kafka_` are those that \
-dashboards for kafka_exporter, kafka-lag-exporter and Strimzi query. The leader of a partition reports its series, \
-and the coordinator of a group reports those of the group, so scrape all brokers. As in Kafka, followers also report \
+dashboards for kafka_exporter, kafka-lag-exporter and Strimzi query. The leader of a partition reports its series, or the active \
+controller while it has none, and the coordinator of a group reports those of the group, so scrape all brokers. As in Kafka, followers also report \
 `kafka_log_log_size` and `kafka_cluster_partition_*`. The operator has \
 [its own metrics](operator-metrics.md).
 

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::{ClusterView, PartitionView, Reassignment, TopicPartition, TopicScope, TopicView};
+use millrace_client::{
+    ClusterView, CreatedTopic, PartitionView, Reassignment, TopicPartition, TopicScope, TopicView,
+};
+use millrace_metadata::config::fault_tolerance_warning;
 use serde::{Serialize, Serializer};
 
 use crate::session::Session;
@@ -14,6 +17,15 @@ use crate::terminal::style::Tone;
 
 /// Timeout for the reassignments, which Kafka's brokers request from the active controller.
 const REASSIGNMENTS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A warning if the cluster's `min.insync.replicas` makes a new topic need all its replicas.
+pub(crate) fn fault_tolerance(topic: &str, created: &CreatedTopic) -> Option<String> {
+    let replicas = created.replication_factor.try_into().ok()?;
+    Some(format!(
+        "topic '{topic}': {}",
+        fault_tolerance_warning(replicas, created.inherited_min_insync_replicas?)?
+    ))
+}
 
 /// The state of a partition, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

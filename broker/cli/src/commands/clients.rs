@@ -51,7 +51,7 @@ struct Row {
     /// The user and the address are `None` in the row that sums up all other clients.
     user: Option<String>,
     client: String,
-    /// How many client ids the row sums up, as in `2 ids`.
+    /// The client ids that the row sums up, as in `2 ids, largest web-1`.
     folded: Option<String>,
     address: Option<String>,
     library: Option<String>,

@@ -275,12 +275,13 @@ async fn remove(
 }
 
 async fn list(args: &AclArgs, client: &Client, io: &mut Io) -> Result<(), Failure> {
-    let mut filters: Vec<_> = args.patterns().iter().map(Pattern::filter).collect();
-    filters.extend(filters.is_empty().then_some(AclFilter::ANY));
-    let mut found = Vec::new();
-    for filter in &filters {
-        found.extend(acls::describe(client, filter).await?);
-    }
+    // A request has only one filter, so several are applied here.
+    let filters: Vec<_> = args.patterns().iter().map(Pattern::filter).collect();
+    let mut found = match &filters[..] {
+        [only] => acls::describe(client, only).await?,
+        _ => acls::describe(client, &AclFilter::ANY).await?,
+    };
+    found.retain(|acl| filters.len() < 2 || filters.iter().any(|filter| filter.matches(acl)));
     for principal in args.principal.iter().map(Some).chain(args.principal.is_empty().then_some(None)) {
         if let Some(principal) = principal {
             io.line(format!("ACLs for principal `{principal}`"));

@@ -11,6 +11,7 @@ use millrace_protocol::messages::describe_topic_partitions as dtp;
 use millrace_protocol::{ApiKey, ErrorCode, Uuid};
 
 use super::{ClientArgs, topic_pattern};
+use crate::cluster::replication::fault_tolerance;
 use crate::session::Session;
 use crate::session::properties::key_value;
 use crate::terminal::failure::Failure;
@@ -175,7 +176,12 @@ async fn create(session: &Session, args: &TopicsArgs, io: &mut Io) -> Result<(),
     };
     for (_, result) in session.admin().create_topics(vec![topic], false).await? {
         match result {
-            Ok(_) => io.line(format!("Created topic {name}.")),
+            Ok(created) => {
+                io.line(format!("Created topic {name}."));
+                if let Some(warning) = fault_tolerance(&name, &created) {
+                    io.error_line(format!("warning: {warning}"));
+                }
+            }
             Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
             Err(error) => return Err(error.into()),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use millrace_client::config::providers::{self, Providers};
-use millrace_client::config::{file, secrets};
+use millrace_client::config::{file, is_for_other_client, secrets};
 use millrace_client::text;
 
 use crate::terminal::failure::Failure;
@@ -20,7 +20,7 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
     Ok(properties.into_iter().map(|(_, key, value)| (key, value)).collect())
 }
 
-/// Applies `config.providers` to the settings of a client.
+/// Applies `config.providers` to the settings of a client, and leaves out those of other clients.
 pub(crate) fn without_placeholders(properties: Properties) -> Result<Properties, Failure> {
     let (declarations, others): (Properties, Properties) =
         properties.into_iter().partition(|(key, _)| providers::is_declaration(key));
@@ -30,7 +30,7 @@ pub(crate) fn without_placeholders(properties: Properties) -> Result<Properties,
         Ok(value) => Ok((key, value)),
         Err(reason) => Err(Failure::usage(format!("{}: {reason}", secrets::only_key(&key)))),
     };
-    others.into_iter().map(resolve).collect()
+    others.into_iter().filter(|(key, _)| !is_for_other_client(key)).map(resolve).collect()
 }
 
 /// The text of a `.properties` file. It is ASCII, so that Java reads the same values.
@@ -73,6 +73,19 @@ pub(crate) fn check_secrets(key: &str, value: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_of_a_connect_worker_gives_only_its_own_settings() {
+        let text = "bootstrap.servers=a:1\nconfig.providers=vault\nssl.endpoint.identification.algorithm=https\n\
+                    producer.ssl.endpoint.identification.algorithm=https\nconsumer.sasl.jaas.config=${vault:kafka:login}\n\
+                    admin.retries=1\nrestore.consumer.max.poll.records=1";
+        let properties = file::parse(text).unwrap().into_iter().map(|(_, key, value)| (key, value));
+        let own = without_placeholders(properties.collect()).unwrap();
+        assert_eq!(
+            Vec::from_iter(own.keys()),
+            ["bootstrap.servers", "ssl.endpoint.identification.algorithm"]
+        );
+    }
 
     #[test]
     fn parses_arguments() {

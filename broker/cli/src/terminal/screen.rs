@@ -196,7 +196,7 @@ impl<'a> Screen<'a> {
             return self.io.error_line(failure.json());
         }
         let line = |label, tone, text| {
-            format!("{} {}\n", styled(self.use_error_colors, label, tone), escape::text(text))
+            format!("{} {}\n", styled(self.use_error_colors, label, tone), escape::visible(text))
         };
         let hint = failure
             .hint

@@ -190,12 +190,30 @@ impl Admin {
         growth: &Growth,
         validate_only: bool,
     ) -> Result<Option<Refusal>, GrowthError> {
-        let call = self.with_deadline();
-        // Kafka's errors come first.
-        call.add_partitions(growth, true).await?;
-        let waived = call.check_growth(growth).await?;
+        let call = &self.with_deadline();
+        let add = |change, validate_only| async move {
+            only_result(call.create_partitions(vec![change], validate_only).await?)
+        };
+        call.grow_topic_with(growth, validate_only, add).await
+    }
 
-        if !validate_only && let Err(error) = call.add_partitions(growth, false).await {
+    /// As [`Admin::grow_topic`]. `add` takes the place of [`Admin::create_partitions`], so that topics can share its requests.
+    ///
+    /// # Errors
+    /// The growth is refused, or the cluster rejects it.
+    pub async fn grow_topic_with<F: Future<Output = Result<(), ClientError>>>(
+        &self,
+        growth: &Growth,
+        validate_only: bool,
+        add: impl Fn(NewPartitions, bool) -> F,
+    ) -> Result<Option<Refusal>, GrowthError> {
+        let change =
+            NewPartitions { topic: growth.topic.clone(), total_count: growth.partitions, assignments: None };
+        // Kafka's errors come first.
+        add(change.clone(), true).await?;
+        let waived = self.with_deadline().check_growth(growth).await?;
+
+        if !validate_only && let Err(error) = add(change, false).await {
             // A request whose response is lost is repeated. Only the message, which is also Kafka's, tells that it had succeeded.
             if !error.to_string().contains(&format!("already has {} partition", growth.partitions)) {
                 return Err(error.into());
@@ -213,12 +231,6 @@ impl Admin {
             Some(refusal) if !growth.waiver.covers(refusal.reason) => Err(GrowthError::Refused(refusal)),
             waived => Ok(waived),
         }
-    }
-
-    async fn add_partitions(&self, growth: &Growth, validate_only: bool) -> Result<(), ClientError> {
-        let change =
-            NewPartitions { topic: growth.topic.clone(), total_count: growth.partitions, assignments: None };
-        only_result(self.create_partitions(vec![change], validate_only).await?)
     }
 
     async fn describe_growth(&self, growth: &Growth) -> Result<DescribeGrowthResponse, ClientError> {

@@ -403,6 +403,7 @@ fn only_group(group: &str, mut response: OffsetFetchResponse) -> OffsetFetchResp
                 committed_leader_epoch: partition.committed_leader_epoch,
                 metadata: partition.metadata,
                 error_code: partition.error_code,
+                ..Default::default()
             });
             OffsetFetchResponseTopics {
                 name: topic.name,

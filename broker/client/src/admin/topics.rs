@@ -15,6 +15,9 @@ use crate::client::Target;
 use crate::cluster::{TopicScope, TopicView};
 use crate::error::ClientError;
 
+/// The source of a setting that a topic has itself.
+const TOPIC_SOURCE: i8 = 1;
+
 impl Admin {
     /// All topics including internal ones, ordered by name.
     ///
@@ -100,7 +103,11 @@ impl Admin {
                     let warnings =
                         Vec::from_iter(message.iter().flat_map(|text| text.lines()).map(str::to_owned));
                     let checked = ClientError::check_with(ApiKey::CreateTopics, code, message, &*topic.name);
+                    let minimum = topic.configs.into_iter().flatten().find(|config| {
+                        config.name == "min.insync.replicas" && config.config_source != TOPIC_SOURCE
+                    });
                     let created = CreatedTopic {
+                        inherited_min_insync_replicas: minimum.and_then(|config| config.value?.parse().ok()),
                         id: topic.topic_id,
                         num_partitions: topic.num_partitions,
                         replication_factor: topic.replication_factor,

@@ -36,6 +36,8 @@ pub struct CreatedTopic {
     pub num_partitions: i32,
     /// Replication factor; -1 if the broker does not return it.
     pub replication_factor: i16,
+    /// The cluster's `min.insync.replicas`. `None` if the topic has a value of its own, or the broker does not return it.
+    pub inherited_min_insync_replicas: Option<usize>,
 }
 
 /// A topic in a list.

@@ -1,6 +1,7 @@
 //! Parses `.properties` files, for the command line and the broker.
 
 use super::{check_key_length, secrets};
+use crate::escape::is_invisible;
 
 /// White space within a line, as Java defines it.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
@@ -33,15 +34,6 @@ pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
         properties.push((number, key, value));
     }
     Ok(properties)
-}
-
-/// White space that Java does not know, and characters without width. Input methods and web pages add them.
-fn is_invisible(letter: char) -> bool {
-    let has_no_width = matches!(
-        letter,
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
-    );
-    has_no_width || (letter.is_whitespace() && !BLANKS.contains(&letter))
 }
 
 fn is_blank(letter: char) -> bool {

@@ -21,8 +21,8 @@ pub(crate) use producer::IDEMPOTENT_IN_FLIGHT_MAX;
 pub use producer::{
     Acks, BatchCallback, BatchReport, Batching, Partitioning, ProducerConfig, RetryCallback, RetryReport,
 };
-pub use properties::check_key_length;
 use properties::{Properties, invalid, rejected};
+pub use properties::{check_key_length, is_for_other_client};
 pub use share_consumer::{AcquireMode, ShareConsumerConfig};
 
 use crate::backoff::Backoff;

@@ -30,6 +30,12 @@ pub fn check_key_length(key: &str) -> Result<(), String> {
     Err(format!("the key that starts with '{key:.40}' is longer than the limit of {KEY_BYTES_MAX} bytes"))
 }
 
+/// Whether a key is for a client inside another program, as in the files of Kafka Connect and Kafka Streams.
+#[must_use]
+pub fn is_for_other_client(key: &str) -> bool {
+    key.rsplit('.').skip(1).any(|word| matches!(word, "consumer" | "producer" | "admin"))
+}
+
 pub(super) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
@@ -129,7 +135,7 @@ impl Properties {
                 .map(similarity)
                 .max_by(|left, right| left.0.total_cmp(&right.0));
             match nearest {
-                Some((similarity, known)) if similarity >= SIMILARITY_MIN => {
+                Some((similarity, known)) if similarity >= SIMILARITY_MIN && !is_for_other_client(key) => {
                     return Err(rejected(key, format!("Unknown property {key}: did you mean {known}?")));
                 }
                 // It may be the next line of a private key or password, after a missing backslash.

@@ -26,6 +26,11 @@ fn misspelled_keys_are_errors_and_other_unknown_keys_are_returned() {
     }
     let keys = [BOOTSTRAP, ("schema.registry.url", "http://a"), ("acks", "all"), ("group.id", "g")];
     assert_eq!(ClientConfig::from_properties(keys).unwrap().unknown, ["schema.registry.url"]);
+    let of_connect = "producer.ssl.endpoint.identification.algorithm";
+    assert_eq!(
+        ClientConfig::from_properties([BOOTSTRAP, (of_connect, "https")]).unwrap().unknown,
+        [of_connect]
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod def;
 mod group_config;
 mod lookup;
 mod mirror;
+mod protections;
 pub mod queue_setup;
 #[cfg(test)]
 mod reference;
@@ -32,6 +33,7 @@ pub use lookup::{
     listener_key, misspelled_broker_key, nearest_name, own_topic_defs, topic_def, topic_defs,
 };
 pub use mirror::{MIRROR_SOURCE, MIRROR_STATE, MirrorPhase, MirrorState, is_mirror_key};
+pub use protections::{fault_tolerance_warning, lost_protection, needs_all_replicas};
 pub use resolve::{ConfigLayers, ConfigMap, ConfigSource, Resolved, SynonymValue, effective, resolve};
 pub use share_config::{
     DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, SHARE_ISOLATION_LEVEL,

@@ -115,8 +115,8 @@ pub enum Obstacle {
     /// With the queue. A mirror copies no state of queues, so only the user knows which of its jobs are finished.
     #[error(
         "'{0}' has mirrored records, so queue '{1}' would repeat the jobs that were finished at the source; skip all present jobs \
-         with `millrace groups reset {1} --queue --topic {0} --to latest`; if producers have added jobs since the promotion, pass \
-         its time instead"
+         with `{reset}`; if producers have added jobs since the promotion, pass its time instead",
+        reset = millrace_protocol::shell::command("groups reset", .1, &[("--queue", ""), ("--topic", .0), ("--to", "latest")])
     )]
     Mirrored(String, String),
     /// With the queue for which its retention waits.

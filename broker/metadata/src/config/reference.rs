@@ -8,6 +8,9 @@ use super::{
     group_defs, own_topic_defs, topic_defs,
 };
 
+/// The defaults that the controller raises.
+const FOR_THREE_BROKERS: [(&str, usize); 2] = [("default.replication.factor", 3), ("min.insync.replicas", 2)];
+
 /// `extra` names the column that differs between brokers and topics, and computes its cells.
 fn settings(
     defs: impl Iterator<Item = &'static ConfigDef>,
@@ -20,6 +23,11 @@ fn settings(
             rule => format!("{}; {rule}", def.kind).replace("Value must be ", "").replace("it must be ", ""),
         };
         let default = match def.default {
+            Some(value)
+                if let Some((_, larger)) = FOR_THREE_BROKERS.iter().find(|(name, _)| *name == def.name) =>
+            {
+                format!("`{value}`; [`{larger}` with three brokers](cluster.md#default-replication)")
+            }
             None => "not set".to_owned(),
             Some("") => "empty".to_owned(),
             Some(value) => format!("`{value}`"),

@@ -1,7 +1,7 @@
 //! Decides which settings of the source's topic a mirror gets, and names the others.
 
-use millrace_client::escape::shell_word;
 use millrace_metadata::config::{CREATOR_NAMESPACE, RESTORE_FROM, is_mirror_key, topic_def};
+use millrace_protocol::shell;
 
 use crate::MirrorError;
 use crate::copied_settings::{COPIED_SETTINGS, Refused, Values, translate};
@@ -65,7 +65,7 @@ pub(super) fn plan(
             Ok(value) if is_same(key, &value, copy.effective.get(key).map(String::as_str)) => {}
             Ok(value) => plan.differences.push(format!(
                 "the source has another {key}; to take it over, run `millrace config set topic {topic} {key}={}`",
-                shell_word(&value)
+                shell::word(&value)
             )),
             Err(_) if is_overridden => {}
             Err(Refused { message, is_error: false }) => {

@@ -1,6 +1,7 @@
 //! The sentences in which all programs show a verdict.
 
 use millrace_protocol::groups::{GroupVerdict, TopicVerdict, Verdict};
+use millrace_protocol::shell;
 
 use super::rates::is_slow;
 
@@ -108,6 +109,12 @@ impl Explain for GroupVerdict {
             Verdict::FallingBehind if worst.is_overtaken => {
                 format!("Falls behind: records of {} are deleted before it reads them", worst.name)
             }
+            Verdict::FallingBehind if worst.is_resuming => {
+                format!(
+                    "Reads {} again after a pause; it is too early to tell whether it catches up",
+                    worst.name
+                )
+            }
             Verdict::FallingBehind => {
                 let rates = rates.unwrap_or_else(|| ": reads too little to end its backlog".to_owned());
                 format!("Falls behind in {partition}{client}{rates}{poll}")
@@ -149,8 +156,8 @@ impl Explain for GroupVerdict {
         let dropped = self.topics.iter().filter(|topic| topic.is_dropped).map(|TopicVerdict { name, .. }| {
             format!(
                 "The members no longer subscribe to {name}, so it does not count. If that is intended, delete only its \
-                 offsets: millrace groups delete --topic={name} {}",
-                shell_argument(&self.group_id)
+                 offsets: {}",
+                shell::command("groups delete", &self.group_id, &[("--topic", name)])
             )
         });
         idle.into_iter().chain(by_hand).chain(dropped).collect()
@@ -182,12 +189,6 @@ impl Explain for GroupVerdict {
     }
 }
 
-/// Quotes a group id for a shell command, because the id can be any text.
-fn shell_argument(text: &str) -> String {
-    let quoted = shlex::Quoter::new().allow_nul(true).quote(text).unwrap_or_default();
-    if text.starts_with('-') { format!("-- {quoted}") } else { quoted.into_owned() }
-}
-
 fn both((read, written): (f64, f64)) -> String {
     format!("reads {}/s, {}/s are written", rate(read), rate(written))
 }
@@ -204,15 +205,5 @@ pub fn duration(ms: i64) -> String {
         seconds @ 60..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
         seconds @ 3600..86_400 => format!("{}h {}m", seconds / 3600, seconds / 60 % 60),
         seconds => format!("{}d {}h", seconds / 86_400, seconds / 3600 % 24),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::shell_argument;
-
-    #[test]
-    fn a_group_id_with_a_zero_byte_stays_in_the_command() {
-        assert_eq!(shell_argument("a\0b"), "'a\0b'");
     }
 }

@@ -362,8 +362,9 @@ impl<'a> Round<'a> {
         trend.follow_polls(missed_ms, if members > 0 { self.elapsed_ms } else { 0 });
 
         let lag = tracks.clone().map(|track| track.settled_lag).fold(0, i64::saturating_add);
-        if missed_ms.is_some() || tracks.clone().any(|track| track.verdict > Verdict::FallingBehind) {
-            trend.verdict = Verdict::FallingBehind;
+        let worst = tracks.clone().map(|track| track.verdict).max();
+        if missed_ms.is_some() || worst > Some(Verdict::FallingBehind) {
+            trend.interrupt(missed_ms.is_none() && worst == Some(Verdict::NoMembers));
         } else if tracks.all(|track| track.silent_ms < trend.round_ms) {
             trend.add(lag, members, self.sample.now_ms, period_ms);
         }
@@ -435,10 +436,10 @@ impl<'a> Round<'a> {
                 judged.client = owner.map(|owner| owner.client.clone()).unwrap_or_default();
             }
         }
-        judged.catch_up_ms = trend
-            .filter(|_| worst.0 == Verdict::CatchingUp)
-            .and_then(|trend| trend.catch_up_ms)
-            .unwrap_or(-1);
+        judged.catch_up_ms =
+            trend.filter(|_| worst.0 == Verdict::CatchingUp).and_then(Trend::catch_up_ms).unwrap_or(-1);
+        judged.is_resuming =
+            worst.0 == Verdict::FallingBehind && trend.is_some_and(|trend| trend.is_resuming);
 
         judged.is_overtaken = worst.0 <= Verdict::CatchingUp && topic.history.losses.is_overtaken;
         if judged.is_overtaken {

@@ -15,7 +15,10 @@ const DOUBTFUL_RECOVERIES_MAX: u8 = 2;
 pub(super) struct Trend {
     /// `NotMeasured`, `CatchingUp` or `FallingBehind`.
     pub(super) verdict: Verdict,
-    pub(super) catch_up_ms: Option<i64>,
+    /// As of the last point.
+    catch_up_ms: Option<i64>,
+    /// Whether the verdict is `FallingBehind` only because the group had no members.
+    pub(super) is_resuming: bool,
     /// The lowest lag so far. It is set once the group has been catching up for a period. If the lag rises again, only a lag
     /// below this value counts as progress. Otherwise a group that is overloaded by bursts would be catching up after each burst.
     pub(super) low: Option<Low>,
@@ -40,6 +43,19 @@ pub(super) struct Low {
 }
 
 impl Trend {
+    /// The estimated time until the backlog ends. It counts down between two points.
+    pub(super) fn catch_up_ms(&self) -> Option<i64> {
+        self.catch_up_ms.map(|ms| (ms - i64::from(self.round_ms)).max(0))
+    }
+
+    /// Notes that the group cannot read. `is_stopped` means that it only lacks members.
+    pub(super) fn interrupt(&mut self, is_stopped: bool) {
+        (self.verdict, self.is_resuming) = (Verdict::FallingBehind, is_stopped);
+        if is_stopped {
+            self.points.clear();
+        }
+    }
+
     /// Forgets the lowest lag once the group has had more members for two periods. The wait excludes the extra members of a
     /// rolling deployment.
     pub(super) fn follow_members(&mut self, members: u32, elapsed_ms: u32, period_ms: u32) {
@@ -90,7 +106,8 @@ impl Trend {
         let keeps_falling =
             self.points.len() > 1 && last_lags.chain([lag]).is_sorted_by(|earlier, later| later < earlier);
         // A single fall, or a small one in a short time, can come from the timing of the commits.
-        let is_falling = peak > lag && (keeps_falling || self.verdict != Verdict::FallingBehind);
+        let is_falling =
+            peak > lag && (keeps_falling || self.is_resuming || self.verdict != Verdict::FallingBehind);
         if is_falling && ends_in_ms(period_ms.max(now_ms - peak_ms)) <= CATCH_UP_MAX_MS {
             let is_lasting =
                 keeps_falling && self.verdict == Verdict::CatchingUp && now_ms - peak_ms >= period_ms;
@@ -103,6 +120,7 @@ impl Trend {
         } else if self.points.front().is_some_and(|(at_ms, _)| now_ms - at_ms >= period_ms) {
             self.verdict = Verdict::FallingBehind;
         }
+        self.is_resuming &= self.points.is_empty();
         self.points.push_back((now_ms, lag));
         self.last_round_ms = std::mem::take(&mut self.round_ms);
     }

@@ -152,6 +152,16 @@ impl GroupVerdict {
         }
     }
 
+    /// Changes `CaughtUp` in `topic` to `KeepingUp`, because the caller shows records that were written after the coordinator's
+    /// sample.
+    pub fn note_lag(&mut self, topic: &str) {
+        let is_caught_up =
+            |judged: &&mut TopicVerdict| judged.name == topic && judged.verdict() == Verdict::CaughtUp;
+        if let Some(judged) = self.topics.iter_mut().find(is_caught_up) {
+            judged.code = Verdict::KeepingUp as i8;
+        }
+    }
+
     /// Removes the topics that a user may not describe. As in ConsumerGroupDescribe, such a user sees no clients either.
     /// The chart and the estimates include the hidden backlog, so they are removed too.
     pub fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {

@@ -33,6 +33,12 @@ pub struct ClientEntry {
     /// The hashes of the client ids that were folded into the key, up to `FOLDED_IDS_MAX`.
     #[field(tag = 1)]
     pub folded_ids: Vec<i32>,
+    /// The one of these ids with the most recent traffic; empty if there is none.
+    #[field(tag = 2)]
+    pub largest_id: String,
+    /// Its bytes, of which the older ones count less.
+    #[field(tag = 3)]
+    pub largest_weight: i64,
 }
 
 /// Keys that differ only in `client` sort next to each other.

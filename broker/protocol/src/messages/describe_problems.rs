@@ -9,6 +9,8 @@ pub const IDENTITY_OF_CONTROLLERS: i8 = 1;
 /// Its disks, replicas, mirrors and blocking transactions. Only this subject waits for the locks of logs.
 pub const REPLICAS: i8 = 2;
 // The subject 3 is withdrawn, and must not be used again.
+/// The settings of topics. All brokers give the same answer.
+pub const TOPICS: i8 = 4;
 
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]

@@ -194,6 +194,9 @@ pub struct TopicVerdict {
     /// Whether the group falls behind because records are deleted before its members read them.
     #[field(tag = 5)]
     pub is_overtaken: bool,
+    /// Whether the group fell behind while it had no members, and its speed since their return is not known yet.
+    #[field(tag = 6)]
+    pub is_resuming: bool,
 }
 
 /// Some offsets of a partition. The end is exclusive.

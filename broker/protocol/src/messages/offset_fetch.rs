@@ -26,6 +26,8 @@ pub struct OffsetFetchRequest {
     /// Whether a request for all offsets leaves out the partitions that a stopped group found empty, and has no commit in.
     #[field(versions = "8+", tag = 10003)]
     pub only_commits: bool,
+    #[field(versions = "8+", tag = 10004)]
+    pub include_commit_times: bool,
 }
 
 impl OffsetFetchRequest {
@@ -140,4 +142,7 @@ pub struct OffsetFetchResponsePartitions {
     #[field(nullable = "0+")]
     pub metadata: Option<String>,
     pub error_code: ErrorCode,
+    /// In milliseconds since 1970, if the request has asked for it. Otherwise 0.
+    #[field(tag = 10000)]
+    pub commit_timestamp: i64,
 }

@@ -208,7 +208,11 @@ pub(super) async fn offset_fetch(
 ) -> OffsetFetchResponse {
     context.session.state.rejoin.on_offsets();
     let Service { groups, metadata, .. } = service;
-    let options = FetchOptions { require_stable: request.require_stable, only_commits: request.only_commits };
+    let options = FetchOptions {
+        require_stable: request.require_stable,
+        only_commits: request.only_commits,
+        include_commit_times: request.include_commit_times,
+    };
     let mut response = OffsetFetchResponse::default();
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut described = HashSet::new();
@@ -283,6 +287,7 @@ async fn group_topics(groups: &Groups, access: &Access, id: String) -> Result<Gr
 struct FetchOptions {
     require_stable: bool,
     only_commits: bool,
+    include_commit_times: bool,
 }
 
 /// Topics that the client may not describe get an error if it has named them, and are omitted otherwise.
@@ -291,7 +296,7 @@ async fn fetch_group(
     metadata: &MetadataView,
     context: &RequestContext,
     group: &OffsetFetchRequestGroup,
-    FetchOptions { require_stable, only_commits }: FetchOptions,
+    FetchOptions { require_stable, only_commits, include_commit_times }: FetchOptions,
 ) -> OffsetFetchResponseGroup {
     let response = |error_code, topics| OffsetFetchResponseGroup {
         group_id: group.group_id.clone(),
@@ -329,6 +334,9 @@ async fn fetch_group(
             if require_stable { shard.fetch_stable_offsets(&request) } else { shard.fetch_offsets(&request) };
         if request.topics.is_none() && !only_commits {
             shard.add_empty_partitions(&image, &mut fetched);
+        }
+        if include_commit_times {
+            shard.add_commit_times(&mut fetched);
         }
         if has_ids {
             for topic in &mut fetched.topics {

@@ -178,6 +178,7 @@ fn every_page_shows_the_whole_cluster() {
         for (name, lag) in GROUPS.into_iter().zip([10, 20, 30]) {
             let group = get_json(page, &format!("/api/group?name={name}"));
             assert_eq!((&group["state"], &group["partitions"][0]["lag"]), (&json!("Empty"), &json!(lag)));
+            assert!(group["partitions"][0]["last_commit_ms"].is_i64(), "{group}");
         }
         assert_eq!(get(page, "/api/group?name=missing").0, 404);
     }
@@ -218,7 +219,7 @@ fn every_page_shows_the_whole_cluster() {
 
 #[test]
 fn a_page_says_what_it_does_not_know() {
-    let (mut cluster, [page, ..]) = start();
+    let (mut cluster, [page, second, _]) = start();
     status_when(page, "the cluster is healthy", |status| status["problems"] == json!([]));
 
     cluster.broker_mut(3).process.kill();
@@ -231,6 +232,20 @@ fn a_page_says_what_it_does_not_know() {
     let group = row(&status, "groups", "c");
     assert_eq!((&group["lag"], &group["cause"]), (&Value::Null, &json!("unknown")), "not caught up");
     assert_eq!(get_json(page, "/api/records?topic=on-3")["partitions_unavailable"], 1);
+
+    // The usual alert finds a partition that has replicas and no leader. Each series exists once.
+    let values =
+        |name: &str| Vec::from_iter([page, second].into_iter().filter_map(|page| metric(page, name)));
+    let of_partition =
+        |name: &str| values(&format!(r#"kafka_topic_partition_{name}{{topic="on-3",partition="0"}}"#));
+    until("the controller reports the offline partition", || {
+        (of_partition("replicas") == [1.0]).then_some(())
+    });
+    assert_eq!(
+        ["leader", "in_sync_replica", "under_replicated_partition"].map(of_partition),
+        [&[][..], &[0.0], &[1.0]]
+    );
+    assert_eq!(values(r#"kafka_topic_partitions{topic="on-3"}"#), [1.0]);
 
     // The move cannot finish, because its target is down.
     let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![3]) }];

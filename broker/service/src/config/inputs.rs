@@ -12,7 +12,7 @@ use millrace_client::config::secrets;
 use millrace_client::text;
 use millrace_metadata::config::{
     BrokerKey, ConfigError, ConfigMap, broker_def, check_key_length, classify_broker_key, is_disabled,
-    misspelled_broker_key, topic_def, why_value_is_unused,
+    lost_protection, misspelled_broker_key, topic_def, why_value_is_unused,
 };
 use millrace_protocol::messages::create_topics::CreatableTopic;
 use millrace_security::Secret;
@@ -28,6 +28,11 @@ use super::{sasl, volumes};
 pub(super) const EXISTING_CLUSTER_ID: &str = "existing.cluster.id";
 /// A cluster id is a part of the name of its backup's directory.
 const CLUSTER_ID_BYTES_MAX: usize = 200;
+
+/// It quotes no character of the password, because logs are less protected than the file.
+const PASSWORD_IN_UTF_8: &str = "a name or password has characters beyond ASCII. Millrace reads them as UTF-8, but Java reads \
+                                 properties files as Latin-1, so a Java client with the same text cannot log in; write each \
+                                 such character as \\u and its code point in both files, as in \\u00fc for ü";
 
 /// The sources of settings. They are read at startup and again on SIGHUP.
 #[derive(Debug, Clone, Default)]
@@ -250,14 +255,16 @@ impl Inputs {
 
     fn read_files(&self, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
         let Some(path) = &self.file else { return Ok(Vec::new()) };
-        let found = self.read_file(path)?;
+        let found = self.read_file(path, warnings)?;
         match self.is_in_image().then(volumes::mounted_properties).flatten() {
-            Some(mounted) => Ok(volumes::merge_properties(found, self.read_file(mounted)?, warnings)),
+            Some(mounted) => {
+                Ok(volumes::merge_properties(found, self.read_file(mounted, warnings)?, warnings))
+            }
             None => Ok(found),
         }
     }
 
-    fn read_file(&self, path: &Path) -> Result<Vec<Setting>, String> {
+    fn read_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
         let text = text::read_lossy(path);
         let path = path.display();
         // The shell splits an unquoted secret at its spaces, and the second part is taken for the file.
@@ -272,6 +279,9 @@ impl Inputs {
         let properties = parse(&text).map_err(|error| format!("{path}:{error}"))?;
         let settings = properties.into_iter().map(|(line, key, value)| {
             let source = Source::File(format!("{path}:{line}"));
+            if has_password_in_utf_8(&key, &value, text.lines().skip(line - 1)) {
+                warnings.push(format!("{source}: {key}: {PASSWORD_IN_UTF_8}"));
+            }
             // Java keeps other white space than ASCII's, such as the wide space of Chinese and Japanese keyboards.
             Setting { key: key.trim().to_owned(), value, source }
         });
@@ -331,6 +341,17 @@ impl Settings {
         Some((key, self.get(key)?))
     }
 
+    /// A warning for each setting that gives up a protection of the defaults, in a cluster of at least this size.
+    pub(super) fn lost_protections(&self, brokers: usize) -> impl Iterator<Item = String> {
+        self.values.iter().filter_map(move |(key, value)| {
+            let loss = lost_protection(key, value, brokers)?;
+            // Of a setting in several units, only the first applies.
+            let mut names = broker_def(key)?.synonyms.iter().map(|synonym| synonym.name);
+            let applies = names.find(|name| self.get(name).is_some()).is_none_or(|first| first == key);
+            applies.then(|| self.error(key, &format!("the value {} {loss}", value.trim())))
+        })
+    }
+
     /// A key, and where it is set.
     pub(super) fn shown(&self, key: &str) -> String {
         self.sources.get(key).map_or_else(|| key.to_owned(), |source| format!("{key} ({source})"))
@@ -343,6 +364,13 @@ impl Settings {
             None => format!("{key}: {reason}"),
         }
     }
+}
+
+/// Whether a login has characters that are neither ASCII nor escaped. `lines` start with those of the setting.
+fn has_password_in_utf_8<'a>(key: &str, value: &str, mut lines: impl Iterator<Item = &'a str>) -> bool {
+    let is_unescaped = |line: &str| line.chars().any(|letter| !letter.is_ascii() && value.contains(letter));
+    let last = lines.find(|line| is_unescaped(line) || !line.ends_with('\\'));
+    (key.ends_with("sasl.jaas.config") || key == sasl::INITIAL_USERS) && last.is_some_and(is_unescaped)
 }
 
 /// Kafka generates 16 bytes in base64, but accepts any text.
@@ -429,6 +457,29 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(text.as_bytes()).unwrap();
         file
+    }
+
+    #[test]
+    fn a_password_that_java_reads_differently_has_a_warning_without_its_characters() {
+        let warnings = |password: &str| {
+            let text = format!(
+                "sasl.jaas.config=PlainLoginModule required \\\n  user_shop=\"{password}\";\n# grün§7\n"
+            );
+            read(&file(&text), &[], &[]).unwrap().warnings.concat()
+        };
+        let warning = warnings("grün§7");
+        assert!(warning.contains(":1: sasl.jaas.config: ") && warning.contains(r"\u00fc for ü"), "{warning}");
+        assert!(!warning.contains('§') && !warning.contains("00a7"), "{warning}");
+        assert_eq!(warnings(r"gr\u00fcn\u00a77"), "");
+    }
+
+    #[test]
+    fn the_retention_of_kafkas_sample_names_the_protection_that_it_turns_off() {
+        let warnings = |text: &str| Vec::from_iter(read(&file(text), &[], &[]).unwrap().lost_protections(1));
+        let found = warnings("offsets.topic.replication.factor=1\nlog.retention.hours=168\n");
+        let expected = ":2: log.retention.hours: the value 168 deletes records by their timestamps alone";
+        assert!(matches!(&found[..], [only] if only.contains(expected)), "{found:?}");
+        assert_eq!(warnings("log.retention.hours=168\nlog.retention.ms=-1\n"), [""; 0]);
     }
 
     fn read(

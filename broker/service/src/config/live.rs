@@ -55,7 +55,7 @@ pub struct Reloaded {
 }
 
 impl LiveConfig {
-    /// Reads and checks the static configuration. Returns warnings about settings without effect.
+    /// Reads and checks the static configuration. Returns warnings about settings that are unsafe or have no effect.
     ///
     /// # Errors
     /// All invalid settings, one per line.
@@ -86,6 +86,7 @@ impl LiveConfig {
         warnings.extend(config.listener_warnings(config.properties.keys()));
         warnings.extend(super::tls::warnings(&config));
         warnings.extend(super::exposure::warnings(&config));
+        warnings.extend(layers.settings.lost_protections(config.cluster.quorum.voters.len()));
         warnings.extend(config.groups.consumer.warnings());
         if config.cluster.ignores_zookeeper {
             warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));

@@ -38,7 +38,7 @@ pub struct Commit {
     pub index: i32,
     /// Negative if it is not known.
     pub offset: i64,
-    /// Only the coordinator knows it.
+    /// A coordinator of Apache Kafka does not report it.
     pub time_ms: Option<i64>,
     /// The lag of a share group, which may have finished records after `offset`.
     pub unfinished: Option<i64>,

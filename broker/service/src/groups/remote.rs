@@ -59,7 +59,12 @@ async fn committed_offsets(connection: &Connection, listed: &[ListedGroup]) -> a
         topics: None,
         ..Default::default()
     });
-    let request = OffsetFetchRequest { groups: groups.collect(), only_commits: true, ..Default::default() };
+    let request = OffsetFetchRequest {
+        groups: groups.collect(),
+        only_commits: true,
+        include_commit_times: true,
+        ..Default::default()
+    };
     let groups = connection.send(request).await?.groups.into_iter().map(|group| {
         let mut commits = Vec::new();
         for topic in group.topics {
@@ -69,7 +74,7 @@ async fn committed_offsets(connection: &Connection, listed: &[ListedGroup]) -> a
                 topic: Arc::clone(&name),
                 index: partition.partition_index,
                 offset: partition.committed_offset,
-                time_ms: None,
+                time_ms: Some(partition.commit_timestamp).filter(|time_ms| *time_ms > 0),
                 unfinished: None,
             }));
         }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::image::ClusterImage;
+use millrace_metadata::config::{MIN_INSYNC_REPLICAS, TopicConfig, needs_all_replicas};
+use millrace_metadata::image::{ClusterImage, ResourceType, is_internal_topic};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_problems::{
     BlockedPartition, DescribeProblemsRequest, DescribeProblemsResponse, IDENTITY, IDENTITY_OF_CONTROLLERS,
-    Problem, REPLICAS,
+    Problem, REPLICAS, TOPICS,
 };
 use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
@@ -63,6 +64,7 @@ impl Service {
             IDENTITY => self.identity_problem().into_iter().collect(),
             IDENTITY_OF_CONTROLLERS => self.identity_problems_of_controllers().await,
             REPLICAS => self.replica_problems().into_iter().map(on_broker).collect(),
+            TOPICS => self.fault_tolerance_problem().into_iter().collect(),
             _ => {
                 return DescribeProblemsResponse {
                     error_code: ErrorCode::INVALID_REQUEST,
@@ -80,6 +82,31 @@ impl Service {
             }
         }
         DescribeProblemsResponse { problems, ..Default::default() }
+    }
+
+    /// The topics whose writes stop with any one of their brokers because of the cluster's `min.insync.replicas`. A topic with a
+    /// value of its own has chosen that.
+    pub fn fault_tolerance_problem(&self) -> Option<Problem> {
+        let (image, settings) = (self.image(), self.settings());
+        let layers = image.configs.topic_layers("", &settings.node_id.to_string(), &settings.properties);
+        let minimum = TopicConfig::resolve(&layers).min_insync_replicas as usize;
+        let mut topics = image.topics.iter().filter(|topic| {
+            topic
+                .partitions
+                .values()
+                .any(|partition| needs_all_replicas(partition.replication_factor(), minimum))
+                && !is_internal_topic(&topic.name)
+                && !image.configs.of(ResourceType::Topic, &topic.name).contains_key(MIN_INSYNC_REPLICAS)
+        });
+        let name = &topics.next()?.name;
+
+        let what = format!("topics that refuse writes while one broker is down: {}", 1 + topics.count());
+        let help = format!(
+            "With {MIN_INSYNC_REPLICAS} {minimum}, acks=all needs all their replicas. Give them {} replicas, or lower their \
+             {MIN_INSYNC_REPLICAS} with millrace config set topic.",
+            minimum + 1
+        );
+        Some(Problem::warning(&what, &help).naming(name, format!(", such as {name}")))
     }
 
     /// The problems of this broker's disks and replicas. Waits for the locks of logs.

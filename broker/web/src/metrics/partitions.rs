@@ -1,5 +1,5 @@
-//! Metrics of brokers, topics and partitions. A series with a name of kafka_exporter comes from the partition's leader, so that
-//! it exists once in a cluster. A series with a JMX name comes from each replica, as in Kafka.
+//! Metrics of brokers, topics and partitions. A series with a name of kafka_exporter comes from the partition's leader, or from
+//! the active controller while there is none, so that it exists once in a cluster. A series with a JMX name comes from each replica, as in Kafka.
 
 use std::sync::Arc;
 
@@ -44,9 +44,12 @@ impl Row<'_> {
 }
 
 /// Name, description and value of a gauge with one series per partition.
-type Family = (&'static str, &'static str, fn(&Row<'_>) -> i64);
+type Family<Value = fn(&Row<'_>) -> i64> = (&'static str, &'static str, Value);
 
-const LEADER_FAMILIES: [Family; 7] = [
+/// The value of a gauge that needs only the metadata.
+type MetadataValue = fn(&PartitionImage) -> i64;
+
+const LEADER_FAMILIES: [Family; 4] = [
     ("kafka_topic_partition_current_offset", "Offset of the next record.", |row| {
         row.partition.high_watermark()
     }),
@@ -57,12 +60,23 @@ const LEADER_FAMILIES: [Family; 7] = [
     ("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred one.", |row| {
         (row.image.replicas.first() == Some(&row.image.leader)).into()
     }),
-    ("kafka_topic_partition_replicas", "Number of replicas.", |row| count(&row.image.replicas)),
-    ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas.", |row| count(&row.image.isr)),
-    ("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync.", |row| {
-        row.is_under_replicated().into()
+];
+
+/// A partition without a leader has these too. As with kafka_exporter, alerts find it by its missing `kafka_topic_partition_leader`.
+const METADATA_FAMILIES: [Family<MetadataValue>; 3] = [
+    ("kafka_topic_partition_replicas", "Number of replicas.", |partition| count(&partition.replicas)),
+    ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas.", |partition| {
+        count(in_sync(partition))
+    }),
+    ("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync.", |partition| {
+        (in_sync(partition).len() < partition.replication_factor()).into()
     }),
 ];
+
+/// The metadata can keep the last leader in the ISR of an offline partition.
+fn in_sync(partition: &PartitionImage) -> &[i32] {
+    if partition.leader < 0 { &[] } else { &partition.isr }
+}
 
 const REPLICA_FAMILIES: [Family; 5] = [
     // Strimzi's dashboard lists the topics of this metric.
@@ -101,18 +115,20 @@ const LOG_SIZE: &str = "kafka_log_log_size";
 /// The values of one scrape for the families with a series per partition.
 pub(super) struct PartitionSeries {
     leaders: Vec<(Labels, [i64; LEADER_FAMILIES.len()])>,
+    metadata: Vec<(Labels, [i64; METADATA_FAMILIES.len()])>,
     replicas: Vec<(Labels, [i64; REPLICA_FAMILIES.len()])>,
     internal_sizes: Exposition,
 }
 
 impl PartitionSeries {
-    /// The number of replicas.
+    /// The number of partitions.
     pub(super) fn size(&self) -> usize {
-        self.replicas.len()
+        self.replicas.len().max(self.metadata.len())
     }
 
     pub(super) fn into_pieces(self) -> impl Iterator<Item = String> {
         pieces(LEADER_FAMILIES, self.leaders)
+            .chain(pieces(METADATA_FAMILIES, self.metadata))
             .chain(pieces(REPLICA_FAMILIES, self.replicas))
             .chain([self.internal_sizes.into_text()])
     }
@@ -125,8 +141,8 @@ fn values<const N: usize>(families: [Family; N], row: &Row<'_>) -> (Labels, [i64
     )
 }
 
-fn pieces<const N: usize>(
-    families: [Family; N],
+fn pieces<Value, const N: usize>(
+    families: [Family<Value>; N],
     rows: Vec<(Labels, [i64; N])>,
 ) -> impl Iterator<Item = String> {
     let rows = Arc::new(rows);
@@ -152,9 +168,19 @@ pub(super) fn write_metrics(
     let node_id = settings.node_id;
     brokers(exposition, image);
     exposition.start_gauge("kafka_topic_partitions", "Number of partitions of a topic.");
+    let is_reported =
+        |partition: &PartitionImage| partition.leader == node_id || (partition.leader < 0 && is_controller);
+    let mut metadata = Vec::new();
     for topic in image.topics.iter() {
-        if topic.partition(0).is_some_and(|first| first.leader == node_id) {
+        if topic.partition(0).is_some_and(is_reported) {
             exposition.write_sample(&Labels::new(&[("topic", &topic.name)]), topic.partition_count());
+        }
+        if !is_internal_topic(&topic.name) {
+            for (index, partition) in topic.partitions.iter().filter(|(_, partition)| is_reported(partition))
+            {
+                let labels = Labels::new(&[("topic", &topic.name), ("partition", index)]);
+                metadata.push((labels, METADATA_FAMILIES.map(|(_, _, value)| value(partition))));
+            }
         }
     }
     let rows = rows(image, partitions, settings);
@@ -171,6 +197,7 @@ pub(super) fn write_metrics(
     }
     PartitionSeries {
         leaders: rows.iter().filter(|row| row.is_leader).map(|row| values(LEADER_FAMILIES, row)).collect(),
+        metadata,
         replicas: rows.iter().map(|row| values(REPLICA_FAMILIES, row)).collect(),
         internal_sizes,
     }

@@ -1,7 +1,7 @@
 //! The parts of the commands that the page, `millrace serve` and `millrace dev` print for the user to type.
 
-use millrace_client::escape::shell_word;
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::shell;
 use millrace_service::config::ServerConfig;
 
 const NAME: &str = "millrace";
@@ -14,7 +14,7 @@ pub fn program() -> String {
     if found.as_ref() == Some(&own) {
         NAME.to_owned()
     } else {
-        shell_word(&own.to_string_lossy()).into_owned()
+        shell::word(&own.to_string_lossy()).into_owned()
     }
 }
 

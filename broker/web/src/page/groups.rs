@@ -58,7 +58,6 @@ pub(super) struct GroupRow {
     pub(super) jobs: Option<Arc<Jobs>>,
     /// The topics with records at risk or with a recent loss.
     losses: Vec<GroupTopic>,
-    /// Known only if this broker is the coordinator.
     last_commit_ms: Option<i64>,
     verdict: GroupVerdict,
 }
@@ -109,6 +108,9 @@ impl GroupRow {
                 if let Some(seconds) = lag.seconds.filter(|_| lag.records > 0) {
                     row.seconds = Some(row.seconds.unwrap_or(0.0).max(seconds));
                 }
+            }
+            if topic_lag > 0 {
+                row.verdict.note_lag(&commits[0].topic);
             }
             row.topics.push((Arc::clone(&commits[0].topic), topic_lag));
         }

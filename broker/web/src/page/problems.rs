@@ -41,6 +41,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_controller(service, view);
     problems.of_votes(service, view);
     problems.of_partitions(view, topics);
+    problems.0.extend(service.fault_tolerance_problem());
     problems.of_dead_letters(view);
     problems.of_queues(view);
     problems.of_schedules(view);

@@ -160,12 +160,12 @@ struct PlannedTopic<'a> {
 }
 
 impl PlannedTopic<'_> {
-    /// Whether the changes can share requests with other topics. The other kinds read or move records, one topic at a time.
+    /// Whether the changes can share requests with other topics. The other kinds copy records, one topic at a time.
     fn can_share_requests(&self) -> bool {
         self.plan.changes.iter().all(|change| match change {
             TopicChange::Create(_) => self.topic.restore_from.is_none(),
-            TopicChange::Config(_) => true,
-            TopicChange::Reassign { .. } | TopicChange::AddPartitions { .. } => false,
+            TopicChange::Config(_) | TopicChange::AddPartitions { .. } => true,
+            TopicChange::Reassign { .. } => false,
         })
     }
 }
@@ -292,7 +292,8 @@ impl Applier<'_> {
         if find(&status.conditions, RESTORED).is_some_and(|it| it.reason == topic::status::TOPIC_EXISTS) {
             detail.push_str("; restoreFrom has no effect, because the topic exists");
         }
-        detail.extend(outcome.warnings.iter().flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
+        let warnings = outcome.warnings.iter().chain(&outcome.fault_tolerance);
+        detail.extend(warnings.flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
         if let Some(mirroring) =
             outcome.topic.as_deref().filter(|topic| topic.is_mirror()).and_then(topic::mirror::condition)
         {

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures_util::future::try_join_all;
 use millrace_client::{Admin, ClientError, RegistryRefusal, subject_in_path};
 use millrace_schemas::Request;
 use parking_lot::Mutex;
@@ -12,6 +13,10 @@ use crate::model::problem::Problem;
 
 pub(crate) const INCOMPATIBLE: &str = "Incompatible";
 pub(crate) const INVALID_SCHEMA: &str = "InvalidSchema";
+/// Subjects whose requests are in flight together. A broker answers them in order, so each waits for the syncs of the others.
+pub(crate) const CONCURRENT_MAX: usize = 50;
+/// The type of the record and the route of each setting.
+const SETTINGS: [(&str, &str); 2] = [("CONFIG", "config"), ("MODE", "mode")];
 
 #[derive(Debug)]
 pub(crate) enum RegistryError {
@@ -71,44 +76,64 @@ impl Registry<'_> {
     /// A copy of the subjects of `schemas`, of those that they refer to, and of their settings.
     pub(crate) async fn copy(&self, schemas: &[ValidatedSchema]) -> Result<Registry<'static>, RegistryError> {
         let mut records = Vec::new();
-        let referenced = schemas.iter().flat_map(|schema| &schema.references).map(|it| &it.subject);
+        for (keytype, route) in SETTINGS {
+            records.extend(
+                self.get(&format!("/{route}")).await?.map(|value| (json!({"keytype": keytype}), value)),
+            );
+        }
+
         let own: HashSet<&String> = schemas.iter().map(|schema| &schema.subject).collect();
+        let referenced = schemas.iter().flat_map(|schema| &schema.references).map(|it| &it.subject);
         let mut pending: Vec<String> = own.iter().copied().chain(referenced).cloned().collect();
         let mut seen = HashSet::new();
-        for (keytype, route) in [("CONFIG", "config"), ("MODE", "mode")] {
-            let global = self.get(&format!("/{route}")).await?;
-            records.extend(global.map(|value| (json!({"keytype": keytype}), value)));
-            for subject in &own {
-                let setting = self.get(&format!("/{route}/{}", subject_in_path(subject))).await?;
-                records.extend(setting.map(|value| (json!({"keytype": keytype, "subject": subject}), value)));
-            }
-        }
-        while let Some(subject) = pending.pop() {
-            if !seen.insert(subject.clone()) {
-                continue;
-            }
-            let path = format!("/subjects/{}/versions", subject_in_path(&subject));
-            let numbers =
-                |reply: Option<Value>| reply.and_then(|it| it.as_array().cloned()).unwrap_or_default();
-            let visible = numbers(self.get(&path).await?);
-            for number in numbers(self.get(&format!("{path}?deleted=true")).await?) {
-                let Some(mut version) = self.get(&format!("{path}/{number}?deleted=true")).await? else {
-                    continue;
-                };
-                let references = version["references"].as_array().into_iter().flatten();
+        while !pending.is_empty() {
+            let mut subjects = pending.split_off(pending.len().saturating_sub(CONCURRENT_MAX));
+            subjects.retain(|subject| seen.insert(subject.clone()));
+            let reads = Vec::from_iter(
+                subjects.iter().map(|subject| self.records_of(subject, own.contains(subject))),
+            );
+            for (key, value) in try_join_all(reads).await?.into_iter().flatten() {
+                let references = value["references"].as_array().into_iter().flatten();
                 pending.extend(references.filter_map(|it| it["subject"].as_str().map(str::to_owned)));
-                if let Some(fields) = version.as_object_mut() {
-                    fields.insert("deleted".to_owned(), json!(!visible.contains(&number)));
-                }
-                records.push((json!({"keytype": "SCHEMA", "subject": subject, "version": number}), version));
+                records.push((key, value));
             }
         }
+
         let mut copy = millrace_schemas::Registry::default();
         for (key, value) in records {
             let replayed = copy.replay(key.to_string().as_bytes(), Some(value.to_string().as_bytes()));
             replayed.map_err(|reason| unexpected(&reason))?;
         }
         Ok(Registry::Copy(Box::new(Mutex::new(copy))))
+    }
+
+    /// The keys and values that `_schemas` has for the versions of a subject, and perhaps for its settings.
+    async fn records_of(
+        &self,
+        subject: &str,
+        with_settings: bool,
+    ) -> Result<Vec<(Value, Value)>, RegistryError> {
+        let mut records = Vec::new();
+        if with_settings {
+            for (keytype, route) in SETTINGS {
+                let setting = self.get(&format!("/{route}/{}", subject_in_path(subject))).await?;
+                records.extend(setting.map(|value| (json!({"keytype": keytype, "subject": subject}), value)));
+            }
+        }
+
+        let path = format!("/subjects/{}/versions", subject_in_path(subject));
+        let numbers = |reply: Option<Value>| reply.and_then(|it| it.as_array().cloned()).unwrap_or_default();
+        let visible = numbers(self.get(&path).await?);
+        for number in numbers(self.get(&format!("{path}?deleted=true")).await?) {
+            let Some(mut version) = self.get(&format!("{path}/{number}?deleted=true")).await? else {
+                continue;
+            };
+            if let Some(fields) = version.as_object_mut() {
+                fields.insert("deleted".to_owned(), json!(!visible.contains(&number)));
+            }
+            records.push((json!({"keytype": "SCHEMA", "subject": subject, "version": number}), version));
+        }
+        Ok(records)
     }
 }
 

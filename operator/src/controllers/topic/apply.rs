@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use millrace_client::{BrokerNode, ClientError, GrowthError, NewTopic, Target, retention_setting};
 use millrace_crds::TopicOrigin;
+use millrace_metadata::config::fault_tolerance_warning;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 
@@ -33,6 +34,8 @@ pub(crate) struct ApplyOutcome {
     pub creation: Creation,
     /// The controller's warnings about a restore, such as the records that it lacks.
     pub warnings: Vec<String>,
+    /// Why the created topic stops with one broker. A controller has the condition FaultTolerant instead.
+    pub fault_tolerance: Option<String>,
     /// An error that may be temporary, such as a timeout.
     pub error: Option<ClientError>,
 }
@@ -151,7 +154,7 @@ impl Attempt<'_> {
         let has_policy =
             plan.changes.iter().filter(is_policy).all(|change| self.outcome.applied.contains(change));
         if let Some((from, to, change)) = growth.filter(|_| has_policy) {
-            match self.monitor.admin().grow_topic(&self.topic.growth_to(to), false).await {
+            match self.monitor.grow_topic(&self.topic.growth_to(to), false).await {
                 Ok(_) => self.outcome.applied.push(change.clone()),
                 Err(GrowthError::Client(error)) => {
                     self.outcome.problems.push(Problem::from_rejection(error)?)
@@ -195,6 +198,9 @@ impl Attempt<'_> {
         match result {
             Ok((created, warnings)) => {
                 self.outcome.warnings = warnings;
+                self.outcome.fault_tolerance = created.inherited_min_insync_replicas.and_then(|minimum| {
+                    fault_tolerance_warning(created.replication_factor.try_into().ok()?, minimum)
+                });
                 let id = if created.id.is_zero() { String::new() } else { created.id.to_string() };
                 (self.outcome.creation, self.origin) = match self.topic.restore_from {
                     Some(_) => (Creation::Restored(id), TopicOrigin::Adopted),
@@ -288,14 +294,13 @@ pub(crate) async fn rejections(
     wanted: &ValidatedTopic,
     plan: &TopicPlan,
 ) -> Result<Vec<Problem>, ClientError> {
-    let admin = monitor.admin();
     let (mut results, mut configs, mut refusal) = (Vec::new(), Vec::new(), None);
     for change in &plan.changes {
         match change {
             TopicChange::Create(new) => {
                 results.push(monitor.create_topic(new.clone(), true).await.map(|_| ()))
             }
-            TopicChange::AddPartitions { from, to } => match admin
+            TopicChange::AddPartitions { from, to } => match monitor
                 .grow_topic(&wanted.growth_to(*to), true)
                 .await
             {

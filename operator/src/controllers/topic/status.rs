@@ -2,7 +2,7 @@
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{Condition, ConditionStatus, TopicOrigin, TopicStatus};
-use millrace_metadata::config::MIN_INSYNC_REPLICAS;
+use millrace_metadata::config::{MIN_INSYNC_REPLICAS, needs_all_replicas};
 
 use super::apply::{ApplyOutcome, Creation};
 use super::mirror;
@@ -210,7 +210,7 @@ fn set_not_enough_replicas(
 fn set_fault_tolerance(status: &mut TopicStatus, topic: &TopicObservation, default: usize, now: Timestamp) {
     let minimum = min_insync_replicas(topic, default);
     let counts = topic.partitions.iter().map(|partition| partition.replicas.len());
-    let Some(replicas) = counts.filter(|replicas| (2..=minimum).contains(replicas)).min() else {
+    let Some(replicas) = counts.filter(|replicas| needs_all_replicas(*replicas, minimum)).min() else {
         status.conditions.retain(|condition| condition.type_ != FAULT_TOLERANT);
         return;
     };

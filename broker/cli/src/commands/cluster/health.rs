@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind, Target, units};
 use millrace_protocol::messages::describe_problems::{
-    DescribeProblemsRequest, IDENTITY, IDENTITY_OF_CONTROLLERS, Problem, REPLICAS,
+    DescribeProblemsRequest, IDENTITY, IDENTITY_OF_CONTROLLERS, Problem, REPLICAS, TOPICS,
 };
 use serde_json::{Value, json};
 
@@ -165,7 +165,7 @@ async fn check_backup(session: &Session, report: &mut Report) {
     report.problems.extend(backup::problems(&state).into_iter().map(|problem| (Health::Healthy, problem)));
 }
 
-/// Asks each node whether it meets a second cluster, or could create one, and each broker about its replicas. A broker that lacks
+/// Asks each node whether it meets a second cluster, or could create one, and each broker about its replicas and topics. A broker that lacks
 /// DescribeProblems, as Apache Kafka does, adds nothing.
 async fn node_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, String)> {
     if !session.may_describe_cluster() {
@@ -173,7 +173,7 @@ async fn node_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, Str
     }
     let running = cluster.brokers.iter().filter(|broker| broker.state == "running");
     let mut questions = Vec::new();
-    for subject in [IDENTITY, REPLICAS] {
+    for subject in [IDENTITY, REPLICAS, TOPICS] {
         questions.extend(running.clone().map(|broker| (broker.id, subject)));
     }
     // Only a broker that has the API can ask the controllers, and during an upgrade that may be any of them.

@@ -27,6 +27,17 @@ pub(super) struct Exit {
 }
 
 impl Exit {
+    /// Fails if the shell could not start the command, or a command of its script.
+    pub(super) fn check_started(&self) -> Result<(), Failure> {
+        if self.status.code().is_some_and(|code| NOT_STARTED.contains(&code)) {
+            return Err(Failure::new(format!(
+                "the shell cannot start the command of --exec ({})",
+                self.status
+            )));
+        }
+        Ok(())
+    }
+
     /// The status and the last line of the standard error, as in `exit status 3: disk full`.
     pub(super) fn reason(&self) -> String {
         let status = self.status.to_string().replacen(": ", " ", 1);
@@ -54,7 +65,7 @@ fn copy_errors(mut errors: ChildStderr) -> std::io::Result<mpsc::Receiver<Vec<u8
     Ok(receiver)
 }
 
-/// Fails if the command cannot start, because it would then use up the attempts of all jobs.
+/// Fails if the shell itself cannot start.
 pub(super) async fn run(script: &str, record: &ConsumerRecord, attempt: i16) -> Result<Exit, Failure> {
     let mut command = Command::new("sh");
     command.args(["-c", script]).stdin(Stdio::piped()).stderr(Stdio::piped()).envs([
@@ -76,13 +87,8 @@ pub(super) async fn run(script: &str, record: &ConsumerRecord, attempt: i16) -> 
         let error_tail = errors.and_then(|errors| errors.recv_timeout(drain_max).ok()).unwrap_or_default();
         Ok::<_, std::io::Error>(Exit { status, error_tail })
     });
-    match ended.await.unwrap_or_else(|error| Err(error.into())) {
-        Ok(Exit { status, .. }) if status.code().is_some_and(|code| NOT_STARTED.contains(&code)) => {
-            Err(Failure::new(format!("the shell cannot start the command of --exec ({status})")))
-        }
-        Ok(exit) => Ok(exit),
-        Err(error) => Err(Failure::new(format!("cannot run sh for --exec: {error}"))),
-    }
+    let exit = ended.await.unwrap_or_else(|error| Err(error.into()));
+    exit.map_err(|error| Failure::new(format!("cannot run sh for --exec: {error}")))
 }
 
 /// Whether a queue has no dead-letter topic. False if the user may not see its settings.

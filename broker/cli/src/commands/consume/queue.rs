@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millrace_client::{AcknowledgeType, OffsetSpec, ShareConsumer, ShareRecord, TopicPartition};
 use millrace_coordinator::share::delivery::AcknowledgeError;
+use millrace_protocol::shell;
 
 use super::set_up::set_up;
 use super::{ConsumeArgs, POLL_TIMEOUT, exec};
@@ -37,8 +38,14 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     if args.from.is_some() {
         let topic = args.topics.first().map_or("TOPIC", |selection| &selection.topic);
-        return Err(Failure::usage("with --queue, the group decides where to start")
-            .hint(format!("use `millrace groups reset {group} --queue --topic {topic} --to earliest`")));
+        let reset = shell::command(
+            "groups reset",
+            group,
+            &[("--queue", ""), ("--topic", topic), ("--to", "earliest")],
+        );
+        return Err(
+            Failure::usage("with --queue, the group decides where to start").hint(format!("use `{reset}`"))
+        );
     }
     if args.topics.iter().any(|topic| topic.partitions.is_some()) {
         return Err(Failure::usage(
@@ -104,7 +111,7 @@ async fn print_records(
         screen.warn(READ_IS_NOT_PROCESSED);
     }
     let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
-    let mut examined = Ranges::new();
+    let (mut examined, mut has_succeeded) = (Ranges::new(), false);
     while remaining > 0 && !(screen.io().is_pipe && pipe::is_closed()) {
         let limit = if follows_reader || args.exec.is_some() { 1 } else { remaining };
         let mut records = poll(consumer, POLL_TIMEOUT, limit, &mut signals).await?;
@@ -125,7 +132,12 @@ async fn print_records(
             let (record, attempt) = (decoded.unwrap_or_else(|| job.record.clone()), job.delivery_count);
             let name = format!("job {} of {}", record.offset, record.partition);
             let exit = renewing(consumer, job, screen, exec::run(script, &record, attempt)).await?;
+            // A command that has never worked would use up the attempts of all jobs.
+            if !has_succeeded {
+                exit.check_started()?;
+            }
             let status = exit.status;
+            has_succeeded |= status.success();
             if !status.success() {
                 job.reason = exit.reason();
             }

@@ -3,6 +3,7 @@
 use millrace_client::{NewTopic, ResourceKind};
 use millrace_metadata::config::queue_setup::{Interface, QueueAction, QueueRequest, QueueState};
 use millrace_metadata::config::{DEAD_LETTER_TOPIC, SHARE_OFFSET_RESET};
+use millrace_protocol::shell;
 
 use crate::cluster::queues::{
     exists, failure, known_prefix, plan, send, set_start, settings, share_version, wait_until_visible,
@@ -27,9 +28,9 @@ pub(super) async fn set_up(
     let exists = exists(session, queue).await?;
     let refusal = |failure: Failure| {
         Failure::new(format!("cannot set up the new queue '{queue}': {}", failure.message)).hint(format!(
-            "run `millrace queues create {queue} --topic {}` as a user who may do that; a worker needs AlterConfigs on the \
+            "run `{}` as a user who may do that; a worker needs AlterConfigs on the \
              group for it, and Create and Write on the dead-letter topic",
-            topics.first().unwrap_or(&queue)
+            shell::command("queues create", queue, &[("--topic", topics.first().unwrap_or(&queue))])
         ))
     };
     let settings = match settings(session, ResourceKind::Group, queue).await {

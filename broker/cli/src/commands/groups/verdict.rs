@@ -50,6 +50,9 @@ impl Histories {
             for unknown in lag.partitions.iter().filter(|partition| partition.lacks_leader()) {
                 lag.verdict.doubt(&unknown.topic, unknown.partition);
             }
+            for behind in lag.partitions.iter().filter(|partition| partition.lag > Some(0)) {
+                lag.verdict.note_lag(&behind.topic);
+            }
         }
         count_seconds_from_marks(session, &mut groups).await;
     }

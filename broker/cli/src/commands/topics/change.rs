@@ -5,6 +5,7 @@ use millrace_client::{Growth, GrowthError, NewTopic, TopicView, Waiver, has_lead
 use millrace_protocol::ErrorCode;
 use serde_json::json;
 
+use crate::cluster::replication::fault_tolerance;
 use crate::session::properties::key_value;
 use crate::session::{Session, completion};
 use crate::terminal::failure::Failure;
@@ -94,6 +95,10 @@ pub(super) async fn create(
         let created = results.iter().filter(|(_, result)| result.is_ok()).map(|(topic, _)| topic.clone());
         session.admin().wait_until_visible(&created.collect::<Vec<_>>(), has_leaders).await;
     }
+    let created = results.iter().filter_map(|(topic, result)| Some((topic.as_str(), result.as_ref().ok()?)));
+    created
+        .filter_map(|(topic, created)| fault_tolerance(topic, created))
+        .for_each(|warning| screen.warn(warning));
     let results = results.into_iter().map(|(topic, result)| match result {
         Ok(created) => {
             let (partitions, replicas) = (created.num_partitions, created.replication_factor);

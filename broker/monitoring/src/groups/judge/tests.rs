@@ -793,6 +793,35 @@ fn a_reset_of_a_stopped_group_is_not_reading() {
 }
 
 #[test]
+fn a_group_that_returns_is_said_to_read_too_little_only_if_it_does() {
+    for (reads, last) in [(90, CatchingUp), (9, FallingBehind)] {
+        situation(|group| {
+            group.run(30 * MINUTE);
+            group.stop_for(2 * MINUTE);
+            group.is_stopped = true;
+            group.logs.iter_mut().for_each(|log| (log.position, log.committed) = (0, Some(0)));
+            group.run(30);
+
+            (group.is_stopped, group.reads) = (false, reads);
+            group.run(30);
+            let words = group.last.explain();
+            assert!(last == FallingBehind || !words.starts_with("Falls behind"), "{words}");
+            assert_eq!(group.run(30).last(), Some(&last));
+            assert!(!group.last.explain().contains("too early"), "{:?}", group.last);
+
+            for _ in 0..10 {
+                let before_ms = group.last.topics[0].catch_up_ms;
+                group.run(group.sample_interval);
+                assert!(
+                    last == FallingBehind || group.last.topics[0].catch_up_ms != before_ms,
+                    "{before_ms}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
 fn a_stopped_group_can_continue_without_joining() {
     situation(|group| {
         group.run(MINUTE);

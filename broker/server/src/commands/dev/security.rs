@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use millrace_client::escape::shell_word;
+use millrace_protocol::shell;
 use millrace_security::Secret;
 use millrace_security::sasl::{ScramHash, random_text};
 use millrace_security::tls::{Authority, KeyAndCertificate, Subject};
@@ -144,8 +144,8 @@ Then, with Kafka's own tools or kcat:\n
   kafka-topics.sh --list --bootstrap-server \"$MILLRACE_BOOTSTRAP_SERVER\" --command-config \"$config\"
   kcat -F {} -C -t orders -e",
             self.path("client.properties"),
-            shell_word(&self.path("client.properties")),
-            shell_word(&self.path("kcat.conf")),
+            shell::word(&self.path("client.properties")),
+            shell::word(&self.path("kcat.conf")),
         )
     }
 }

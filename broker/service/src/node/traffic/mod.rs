@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use self::folding::{cut, fold};
 pub use self::series::ClientSeries;
 use self::series::Series;
-use self::table::{Entry, SharedEntry, Table, USER_ENTRIES_MAX};
+use self::table::{Entry, FoldedId, SharedEntry, Table, USER_ENTRIES_MAX};
 
 /// The library of the clients of the HTTP API.
 const HTTP_LIBRARY: &str = "HTTP";
@@ -117,8 +117,7 @@ struct EntryCache {
     traffic: Arc<Traffic>,
     /// The topic of this key is empty.
     key: ClientKey,
-    /// The hash of the client id, if the key has `*` in place of a part of it.
-    folded_id: Option<i32>,
+    folded_id: Option<FoldedId>,
     /// By topic.
     entries: FxHashMap<Box<str>, CachedEntry>,
 }
@@ -141,7 +140,9 @@ impl EntryCache {
             client: fold(client_id),
             ..Default::default()
         };
-        let folded_id = (key.client != cut(client_id)).then(|| FxBuildHasher.hash_one(client_id) as i32);
+        let name = cut(client_id);
+        let folded_id =
+            (key.client != name).then(|| FoldedId { hash: FxBuildHasher.hash_one(client_id) as i32, name });
         Self { traffic: Arc::clone(traffic), key, folded_id, entries: FxHashMap::default() }
     }
 
@@ -154,6 +155,9 @@ impl EntryCache {
                 cached.retry_at.is_some_and(|at| earlier_bytes >= NOTABLE_BYTES || Instant::now() >= at);
             let mut entry = cached.entry.lock();
             if !entry.is_removed && !asks_again {
+                if let Some(id) = self.folded_id.as_ref().filter(|_| cached.retry_at.is_none()) {
+                    entry.add_to_folded_id(id, bytes);
+                }
                 return change(&mut entry);
             }
         }
@@ -167,8 +171,8 @@ impl EntryCache {
         let mut table = self.traffic.table.lock();
         let (entry, is_own) = table.entry(&key, is_notable);
         change(&mut entry.lock());
-        if let Some(hash) = self.folded_id.filter(|_| is_own) {
-            entry.lock().add_folded_id(hash);
+        if let Some(id) = self.folded_id.as_ref().filter(|_| is_own) {
+            entry.lock().add_to_folded_id(id, bytes);
         }
         drop(table);
 

@@ -25,6 +25,13 @@ const ANONYMOUS: &str = "ANONYMOUS";
 /// Connections cache the entries that they use, and update them without locking the table.
 pub(super) type SharedEntry = Arc<Mutex<Entry>>;
 
+/// A client id whose key has `*` in place of a part of it.
+#[derive(Debug)]
+pub(super) struct FoldedId {
+    pub(super) hash: i32,
+    pub(super) name: String,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     id: i64,
@@ -32,7 +39,10 @@ pub(super) struct Entry {
     counters: Counters,
     /// The counters at the last two sweeps, the older first.
     swept: [Counters; 2],
-    folded_ids: Vec<i32>,
+    /// The hash and the weight of each client id that is folded into the key.
+    folded_ids: Vec<(i32, i64)>,
+    /// The position of the heaviest of them, and its name.
+    largest: (usize, String),
     /// In the order of [`Counter::THROTTLES`].
     throttled_until: [Option<Instant>; 4],
     /// The part of the counters that has already been added to the metrics.
@@ -53,9 +63,21 @@ impl Entry {
         self.is_used = true;
     }
 
-    pub(super) fn add_folded_id(&mut self, hash: i32) {
-        if self.folded_ids.len() < FOLDED_IDS_MAX && !self.folded_ids.contains(&hash) {
-            self.folded_ids.push(hash);
+    /// Attributes bytes to one of the folded ids. At the limit, a new id replaces the lightest one.
+    pub(super) fn add_to_folded_id(&mut self, FoldedId { hash, name }: &FoldedId, bytes: usize) {
+        let ids = &mut self.folded_ids;
+        let known = ids.iter().position(|(known, _)| known == hash);
+        let at = known.unwrap_or_else(|| {
+            let lightest = (0..ids.len()).filter(|_| ids.len() == FOLDED_IDS_MAX).min_by_key(|at| ids[*at].1);
+            lightest.unwrap_or(ids.len())
+        });
+        ids.resize(ids.len().max(at + 1), (*hash, 0));
+        ids[at] = (*hash, known.map_or(0, |at| ids[at].1) + bytes as i64);
+
+        let has_replaced_largest = known.is_none() && at == self.largest.0;
+        if has_replaced_largest || ids[at].1 > ids[self.largest.0].1 {
+            self.largest.0 = at;
+            self.largest.1.clone_from(name);
         }
     }
 
@@ -233,6 +255,7 @@ impl Table {
         for (key, entry) in self.iter() {
             let mut entry = entry.lock();
             entry.weight /= 2;
+            entry.folded_ids.iter_mut().for_each(|(_, weight)| *weight /= 2);
             entry.swept = [entry.swept[1], entry.counters_at(now)];
             if now_ms - entry.last_used_ms(now_ms) > IDLE_MAX_MS || !is_current(key) {
                 ended.push(key.clone());
@@ -265,7 +288,9 @@ impl Table {
                 counters: entry.counters_at(now).to_vec(),
                 last_used_ms: entry.last_used_ms(now_ms),
                 recent: entry.counters_at(now).since(&entry.swept[0]).to_vec(),
-                folded_ids: entry.folded_ids.clone(),
+                folded_ids: entry.folded_ids.iter().map(|(hash, _)| *hash).collect(),
+                largest_id: entry.largest.1.clone(),
+                largest_weight: entry.folded_ids.get(entry.largest.0).map_or(0, |(_, weight)| *weight),
             }
         };
         visible.chain(others).map(describe).collect()

@@ -220,7 +220,7 @@ async fn recent_rates_hold_bursts_and_put_the_largest_writer_first() {
         advance(SECOND).await;
         bursts.count_write("orders", if now % 10 == 0 { 500_000 } else { 0 }, 1);
         first.count_write("orders", 5_000, 1);
-        second.count_write("orders", 5_000, 1);
+        second.count_write("orders", 6_000, 1);
         reader.count_read("orders", 1_000_000);
         if now % 30 == 0 {
             traffic.sweep(|_| true);
@@ -230,7 +230,14 @@ async fn recent_rates_hold_bursts_and_put_the_largest_writer_first() {
         if now >= 30 {
             assert!((38_000.0..=50_000.0).contains(&rows[0].bytes_in), "{now}: {rows:?}");
             let shown = Vec::from_iter(rows.iter().map(|row| (&*row.key.client, row.folded())));
-            assert_eq!(shown, [("bursts", None), ("store-*", Some("2 ids".to_owned())), ("reader", None)]);
+            assert_eq!(
+                shown,
+                [
+                    ("bursts", None),
+                    ("store-*", Some("2 ids, largest store-202".to_owned())),
+                    ("reader", None)
+                ]
+            );
         }
     }
 
@@ -239,4 +246,21 @@ async fn recent_rates_hold_bursts_and_put_the_largest_writer_first() {
         traffic.sweep(|_| true);
     }
     assert!(recent_rates([&traffic.describe(None)]).iter().all(|row| !row.is_active()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_id_keeps_its_number_and_the_largest_of_many_is_named() {
+    let traffic = Arc::new(Traffic::new(0));
+    let shown = || {
+        let row = recent_rates([&traffic.describe(None)]).remove(0);
+        (row.folded().unwrap_or_default(), row.key.client)
+    };
+    connect(&traffic, "shop", 1, "producer-1").count_write("orders", 100, 1);
+    assert_eq!(shown(), (String::new(), "producer-1".to_owned()));
+
+    for number in 2..300 {
+        let bytes = if number == 200 { 5_000 } else { 100 };
+        connect(&traffic, "shop", 1, &format!("producer-{number}")).count_write("orders", bytes, 1);
+    }
+    assert_eq!(shown(), ("at least 100 ids, largest producer-200".to_owned(), "producer-*".to_owned()));
 }

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use futures_util::future::join_all;
 use millrace_client::ClientError;
 use serde_json::Value;
 
 use super::{Applier, Row, WOULD_CHANGE, diff};
 use crate::controllers::schema::apply::{Applied, Version, apply};
-use crate::controllers::schema::registry::{Registry, RegistryError};
+use crate::controllers::schema::registry::{CONCURRENT_MAX, Registry, RegistryError};
 use crate::controllers::schema::validate::{ValidatedSchema, in_order};
 use crate::model::problem::Problem;
 
@@ -33,6 +34,26 @@ fn lines(level: Option<&str>, version: Option<&Version>) -> String {
     text
 }
 
+/// Splits ordered schemas so that none has or refers to the subject of another in its batch.
+fn independent_batches(ordered: Vec<&ValidatedSchema>) -> Vec<Vec<&ValidatedSchema>> {
+    let needs = |schema: &ValidatedSchema, other: &ValidatedSchema| {
+        schema.subject == other.subject
+            || schema.references.iter().any(|reference| reference.subject == other.subject)
+    };
+    let mut batches: Vec<Vec<&ValidatedSchema>> = Vec::new();
+    for schema in ordered {
+        match batches.last_mut() {
+            Some(batch)
+                if batch.len() < CONCURRENT_MAX && !batch.iter().any(|other| needs(schema, other)) =>
+            {
+                batch.push(schema)
+            }
+            _ => batches.push(vec![schema]),
+        }
+    }
+    batches
+}
+
 impl Applier<'_> {
     pub(super) async fn apply_schemas(&self, schemas: &[ValidatedSchema]) -> Result<Vec<Row>, ClientError> {
         let mut registry = Registry::Brokers(self.monitor.admin());
@@ -46,13 +67,18 @@ impl Applier<'_> {
             };
         }
         let mut rows = Vec::new();
-        for schema in in_order(schemas) {
+        for batch in independent_batches(in_order(schemas)) {
             // Without Kubernetes, it is unknown whether an earlier manifest has set the level.
-            rows.push(match apply(&registry, schema, false).await {
-                Ok(applied) => self.report(schema, &applied),
-                Err(RegistryError::Refused(problem)) => refused(schema, &problem),
-                Err(RegistryError::Kafka(error)) => return Err(error),
-            });
+            let results = join_all(batch.iter().map(|schema| apply(&registry, schema, false))).await;
+            let mut failure = None;
+            for (schema, result) in batch.into_iter().zip(results) {
+                match result {
+                    Ok(applied) => rows.push(self.report(schema, &applied)),
+                    Err(RegistryError::Refused(problem)) => rows.push(refused(schema, &problem)),
+                    Err(RegistryError::Kafka(error)) => failure = Some(error),
+                }
+            }
+            failure.map_or(Ok(()), Err)?;
         }
         Ok(rows)
     }

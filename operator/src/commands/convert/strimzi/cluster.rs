@@ -53,6 +53,12 @@ pub(super) fn convert<'a>(kafka: &mut Source<'a>, pools: &mut [Source<'a>], inpu
             kafka.note("spec.kafka.config", "default.replication.factor is 3 instead of 1");
         }
     }
+    configs::note_lost_protections(
+        kafka,
+        "spec.kafka.config",
+        &spec["config"],
+        replicas.try_into().unwrap_or(0),
+    );
     spec["config"] = unless_empty(spec["config"].take());
     spec["allowedNamespaces"] = allowed_namespaces(kafka, has_security);
     kafka.take_as("spec.kafka.rack.type", |it| (it == "topology-label").then_some(()));

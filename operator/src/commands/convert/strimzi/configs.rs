@@ -1,9 +1,10 @@
 //! Converts the configs of brokers and topics, and leaves those out that Millrace would reject or ignore.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use millrace_crds::BrokerClusterSpec;
+use millrace_crds::{BrokerClusterSpec, Scalar};
 use millrace_metadata::config::{
-    BrokerKey, ConfigMap, classify_broker_key, is_disabled, is_mirror_key, validate_topic_configs,
+    BrokerKey, ConfigMap, classify_broker_key, is_disabled, is_mirror_key, lost_protection,
+    validate_topic_configs,
 };
 use serde_json::{Map, Value, json};
 
@@ -51,29 +52,44 @@ pub(super) fn of_brokers(kafka: &mut Source<'_>, has_security: bool, is_takeover
     configs
 }
 
+/// Notes each converted config that gives up a protection of Millrace's defaults.
+pub(super) fn note_lost_protections(source: &mut Source<'_>, path: &str, configs: &Value, brokers: usize) {
+    for (name, value) in configs.as_object().into_iter().flatten() {
+        if let Some(loss) = lost_protection(name, &text(value), brokers) {
+            source.note(&format!("{path}.{name}"), format!("the value {} {loss}", text(value)));
+        }
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
 pub(super) fn of_topic(topic: &mut Source<'_>) -> Value {
-    convert(topic, "spec.config", |name, value| {
+    let configs = convert(topic, "spec.config", |name, value| {
         if is_mirror_key(name) {
             return Some("only millrace mirror sets it".to_owned());
         }
         validate_topic_configs(&ConfigMap::unit(name.to_owned(), value.to_owned()))
             .err()
             .map(|error| error.to_string())
-    })
+    });
+    note_lost_protections(topic, "spec.config", &configs, 1);
+    configs
 }
 
 /// `refusal` says why a config with this name and value is left out.
 fn convert(source: &mut Source<'_>, path: &str, refusal: impl Fn(&str, &str) -> Option<String>) -> Value {
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let mut configs = Map::new();
     for (name, value) in source.take_as(path, Value::as_object).into_iter().flatten() {
         let value = match value {
             Value::Null => continue,
             Value::Array(items) => json!(Vec::from_iter(items.iter().map(text)).join(",")),
-            // Helm writes large numbers as 6.048e+08.
-            Value::Number(number) if number.is_f64() => {
-                let whole = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 1e15);
-                whole.map_or_else(|| value.clone(), |float| json!(float as i64))
+            // Helm writes large numbers as 6.048e+08, and rounds the largest one.
+            Value::Number(number) if !number.is_i64() => {
+                let whole =
+                    number.as_f64().and_then(|float| Scalar::Float(float).to_string().parse::<i64>().ok());
+                whole.map_or_else(|| value.clone(), |whole| json!(whole))
             }
             other => other.clone(),
         };

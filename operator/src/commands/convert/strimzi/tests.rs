@@ -64,6 +64,16 @@ impl Conversion {
 }
 
 #[test]
+fn each_protection_that_a_config_turns_off_has_a_note() {
+    let config = "config: {log.flush.interval.messages: 9223372036854776000, log.retention.hours: 168}";
+    let result = converted(&kafka(PLAIN, config));
+    assert_eq!(result.spec(0)["config"]["log.flush.interval.messages"], i64::MAX);
+    result.assert_remark("spec.kafka.config.log.flush.interval.messages", "a power failure can lose");
+    result.assert_remark("spec.kafka.config.log.retention.hours", "also if a group has not read them");
+    result.assert_remark("spec.kafka.config.min.insync.replicas", "only one broker");
+}
+
+#[test]
 fn a_plain_cluster_admits_the_same_clients() {
     let config =
         "config: {num.partitions: 3, log.retention.ms: 6.048e+08, super.users: 'User:a', no.such.config: 1}";

@@ -152,9 +152,7 @@ fn a_dropped_topic_is_named_and_does_not_count() {
             assert_eq!(run.last.as_ref().unwrap().notes(), [""; 0]);
             run.apply(Event::Unsubscribe);
             assert!(run.pass(HOUR).0.into_iter().all(|verdict| verdict <= Rebalancing));
-            assert!(
-                run.last.as_ref().unwrap().notes()[0].contains("millrace groups delete --topic=payments")
-            );
+            assert!(run.last.as_ref().unwrap().notes()[0].ends_with(" --topic payments"));
         },
     );
 }
