@@ -14,12 +14,18 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import (
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
     AdminClient,
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
+    NewPartitions,
     NewTopic,
     OffsetSpec,
+    ResourcePatternType,
+    ResourceType,
 )
 
 SETTINGS = {"bootstrap.servers": sys.argv[1], "socket.nagle.disable": True}
@@ -90,6 +96,23 @@ def retention(words: list[str]) -> None:
         print(topic.name)
 
 
+def grow(words: list[str]) -> None:
+    """The first word is the new number of partitions. Unlike `apply`, this does not look for keys."""
+    total, *names = words
+    admin = AdminClient(SETTINGS)
+    admin.list_topics()
+    for name, future in admin.create_partitions([NewPartitions(name, int(total)) for name in names]).items():
+        future.result()
+        print(name)
+
+
+def acls(names: list[str]) -> None:
+    admin = AdminClient(SETTINGS)
+    filters = [AclBindingFilter(ResourceType.TOPIC, name, ResourcePatternType.LITERAL, None, None, AclOperation.ANY, AclPermissionType.ANY) for name in names]
+    for future in [admin.describe_acls(selected) for selected in filters]:
+        print(*(acl.name for acl in future.result()))
+
+
 def reset(_names: list[str]) -> None:
     admin = AdminClient(SETTINGS)
     names = [group.group_id for group in admin.list_consumer_groups().result().valid]
@@ -112,6 +135,8 @@ JOBS = {
     "create": create,
     "retention": retention,
     "reset": reset,
+    "grow": grow,
+    "acls": acls,
 }
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import compare
 import wire
-from command_case import PYTHON, ROUND_TRIP_MS, Broker, Case, Run, Took, timed
+from command_case import PYTHON, ROUND_TRIP_MS, Broker, Case, Run, Took, delaying_proxy, timed
 
 TOPICS, GROUPS, MANIFESTS = 500, 100, 200
 DISTANT = f"round trip of {ROUND_TRIP_MS} ms"
@@ -29,6 +29,15 @@ for topic in sys.argv[2:]:
         producer.produce(topic, value)
 sys.exit(producer.flush(60))
 """
+REGISTRY_PYTHON = compare.CACHE / "venvs/schema-registry/bin/python"
+REGISTER = """
+import json, sys
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+client = SchemaRegistryClient({"url": sys.argv[1]})
+for subject, text in json.loads(sys.argv[2]).items():
+    print(subject, client.register_schema(subject, Schema(text, "AVRO")))
+"""
+WITH_ACLS = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"]
 
 
 def names(prefix: str, count: int) -> list[str]:
@@ -134,6 +143,42 @@ def apply_retention(broker: Broker) -> tuple[Run, Run]:
     return run, lambda: checked(peer(broker.distant, "retention", [str(next(times_ms)), *topics]), "orders-", MANIFESTS).wall_ms
 
 
+def apply_growth(broker: Broker) -> tuple[Run, Run]:
+    topics, totals = fill(broker, MANIFESTS), itertools.count(2)
+
+    def run() -> float:
+        total = next(totals)
+        path = manifests(broker, topics, partitions=total)
+        return checked(timed(broker.program, "apply", "--yes", "-f", path, "-b", broker.distant), f"{total} partitions, 1 replicas", MANIFESTS).wall_ms
+
+    return run, lambda: checked(peer(broker.distant, "grow", [str(next(totals)), *topics]), "orders-", MANIFESTS).wall_ms
+
+
+def apply_schemas(broker: Broker) -> tuple[Run, Run]:
+    batches = (names(f"new-{number}", MANIFESTS) for number in itertools.count())
+    port = compare.free_port()
+    broker.enter_context(delaying_proxy(port, broker.api_port))
+
+    def texts() -> dict[str, str]:
+        return {subject: json.dumps({"type": "record", "name": subject.replace("-", "_"), "fields": []}) for subject in next(batches)}
+
+    def run() -> float:
+        path = write_manifests(broker, "Schema", {subject: {"subject": subject, "schema": text} for subject, text in texts().items()})
+        return checked(timed(broker.program, "apply", "--yes", "-f", path, "-b", broker.distant), "version 1, id ", MANIFESTS).wall_ms
+
+    return run, lambda: checked(timed(REGISTRY_PYTHON, "-c", REGISTER, f"http://127.0.0.1:{port}", json.dumps(texts())), "new-", MANIFESTS).wall_ms
+
+
+def list_acls(broker: Broker) -> tuple[Run, Run]:
+    topics = names("orders", TOPICS)
+    tool = [broker.program, "kafka-acls", "--bootstrap-server", broker.distant, *(f"--topic={topic}" for topic in topics)]
+    timed(*tool, "--add", "--allow-principal", "User:shop", "--operation", "Read")
+    return (
+        lambda: checked(timed(*tool, "--list"), "orders-", TOPICS).wall_ms,
+        lambda: checked(peer(broker.distant, "acls", topics), "orders-", TOPICS).wall_ms,
+    )
+
+
 def apply_groups(broker: Broker) -> tuple[Run, Run]:
     groups, topics = names("billing", GROUPS), fill(broker, GROUPS)
     commit(broker, groups, topics)
@@ -179,6 +224,9 @@ CASES = {
     "reset": Case(f"`kafka-consumer-groups --reset-offsets` of {GROUPS} groups, {DISTANT}", ADMIN_CLIENT, 2, reset_groups),
     "apply": Case(f"`apply` of {MANIFESTS} new Topics, {DISTANT}", ADMIN_CLIENT, 3, apply, needs_operator=True),
     "apply-retention": Case(f"`apply` of a shorter retention to {MANIFESTS} Topics, {DISTANT}", ADMIN_CLIENT, 3, apply_retention, needs_operator=True),
+    "apply-growth": Case(f"`apply` of another partition to {MANIFESTS} Topics, {DISTANT}", ADMIN_CLIENT, 2, apply_growth, needs_operator=True),
+    "apply-schemas": Case(f"`apply` of {MANIFESTS} new Schemas, {DISTANT}", ADMIN_CLIENT, 2, apply_schemas, needs_operator=True),
+    "acls": Case(f"`kafka-acls --list` of {TOPICS} topics, {DISTANT}", ADMIN_CLIENT, 2, list_acls, WITH_ACLS),
     "apply-groups": Case(f"`apply` of {GROUPS} unchanged ConsumerGroups, {DISTANT}", ADMIN_CLIENT, 3, apply_groups, needs_operator=True),
     "more-manifests": Case(f"`apply --dry-run` of {10 * TOPICS:,} Topics, CPU time", f"{TOPICS} Topics", 10, apply_more, needs_operator=True),
     "more-groups": Case(f"`groups list` of {30 * GROUPS:,} groups, CPU time", f"{GROUPS} groups", 30, list_more_groups),

@@ -90,6 +90,7 @@ class Broker(brokers.Cluster):
 
     def __init__(self, program: Path, settings: Sequence[str] = ()) -> None:
         self.program, self.proxy_port, self.target_port = program, compare.free_port(), compare.free_port()
+        self.api_port = compare.free_port()
         self.distant = f"127.0.0.1:{self.proxy_port}"
         super().__init__(program, 1, settings)
         self.enter_context(delaying_proxy(self.proxy_port, self.target_port))
@@ -98,6 +99,7 @@ class Broker(brokers.Cluster):
         broker = self.brokers[1]
         return [
             *super().common_settings(protocol),
+            f"http.api.listen=127.0.0.1:{self.api_port}",
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,DISTANT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             f"listeners=PLAINTEXT://{broker.bootstrap},DISTANT://127.0.0.1:{self.target_port},CONTROLLER://127.0.0.1:{broker.controller_port}",
             f"advertised.listeners=PLAINTEXT://{broker.bootstrap},DISTANT://{self.distant}",
