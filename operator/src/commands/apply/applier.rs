@@ -16,10 +16,11 @@ use millrace_crds::{ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION, Topi
 use millrace_metadata::config::DEAD_LETTER_ENABLE;
 
 use crate::commands::check::checker::{Checker, Finding, Resource, notes, partition_limit_error};
-use crate::controllers::consumer_group::queue::{self, QueueContext, QueueOutcome};
+use crate::controllers::consumer_group::prepare::Preparation;
+use crate::controllers::consumer_group::queue::{QueueContext, QueueOutcome};
 use crate::controllers::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::controllers::consumer_group::status::unmanageable;
-use crate::controllers::consumer_group::{self, ValidatedGroup, config, initialize, start, warnings};
+use crate::controllers::consumer_group::{self, ValidatedGroup, start, warnings};
 use crate::controllers::schema::validate::ValidatedSchema;
 use crate::controllers::topic::apply::{ApplyOutcome, apply, rejections};
 use crate::controllers::topic::plan::{TopicChange, TopicPlan, plan};
@@ -314,17 +315,6 @@ impl Applier<'_> {
         observation: &mut Arc<GroupObservation>,
         diffs: &mut String,
     ) -> Result<(bool, QueueOutcome), ClientError> {
-        // Without Kubernetes, it is unknown which configs earlier manifests have set.
-        let changes = config::changes(group, &[], &observation.configs);
-        let mut outcome = QueueOutcome::default();
-        if !changes.is_empty() {
-            diffs.push_str(&diff::group_configs(&group.id, &changes, self.color));
-            outcome.problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
-        }
-        if outcome.problem.is_some() {
-            return Ok((true, outcome));
-        }
-
         let context = QueueContext {
             created_ms: None,
             is_young: false,
@@ -332,28 +322,27 @@ impl Applier<'_> {
             is_described: &|name| Ok(set.topics.iter().any(|topic| topic.name == *name)),
             dry_run: self.dry_run,
         };
-        outcome = queue::set_up(self.monitor, group, observation, &context).await?;
-        if outcome.is_refused {
-            return Ok((!changes.is_empty(), outcome));
+        // Without Kubernetes, it is unknown which configs earlier manifests have set.
+        let (mut prepared, status) = (Preparation::default(), ConsumerGroupStatus::default());
+        let result = prepared.run(self.monitor, group, &status, &context, observation).await;
+        let Preparation { configs, mut queue, start, rejection, .. } = prepared;
+
+        if !configs.is_empty() {
+            diffs.push_str(&diff::group_configs(&group.id, &configs, self.color));
         }
-        if let Some(name) = &outcome.created {
+        if let Some(name) = &queue.created {
             let _ = writeln!(diffs, "topic {name}, for the dead letters of group {}", group.id);
         }
-        if !outcome.changes.is_empty() {
-            diffs.push_str(&diff::group_configs(&group.id, &outcome.changes, self.color));
+        if !queue.changes.is_empty() {
+            diffs.push_str(&diff::group_configs(&group.id, &queue.changes, self.color));
+        }
+        if let Some((offsets, before)) = &start {
+            diffs.push_str(&diff::offsets(&group.id, before, offsets, self.color));
         }
 
-        let mut offsets = initialize::start_offsets(self.monitor, group, observation).await?;
-        offsets.retain(|partition, _| !outcome.undecided.contains(&partition.topic));
-        if !offsets.is_empty() {
-            diffs.push_str(&diff::offsets(&group.id, observation, &offsets, self.color));
-        }
-        if !offsets.is_empty() && !self.dry_run {
-            let rejection = initialize::apply(self.monitor, group, &offsets, observation).await?;
-            outcome.problem = rejection.or(outcome.problem);
-        }
-        let is_set_up = outcome.created.is_some() || !outcome.changes.is_empty();
-        Ok((!changes.is_empty() || is_set_up || !offsets.is_empty(), outcome))
+        let is_set_up = queue.created.is_some() || !queue.changes.is_empty();
+        queue.problem = rejection.or(queue.problem);
+        result.map(|()| (!configs.is_empty() || is_set_up || start.is_some(), queue))
     }
 
     /// Adds the differences to `diffs`, so that those of concurrent groups do not mix.
