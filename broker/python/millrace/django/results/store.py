@@ -10,7 +10,7 @@ from typing import Any
 from uuid import UUID
 
 from django.db import transaction
-from django.db.models import F, Q, QuerySet
+from django.db.models import Q, QuerySet
 from django.db.models.functions import Coalesce, Least
 from django.utils import timezone
 
@@ -31,8 +31,6 @@ CANCELLED = "cancelled"
 RETRIED = "retried"
 HEARTBEAT_SECONDS = 10
 SILENCE_MAX = timedelta(minutes=1)
-# Workers of earlier versions do not confirm their running tasks.
-UNCONFIRMED_MAX = timedelta(hours=1)
 POSTPONEMENT = timedelta(seconds=5)
 RETRIES_MAX = 2**31 - 1
 
@@ -52,11 +50,7 @@ def of_record(record: dict[str, Any]) -> QuerySet[StoredTask]:
 
 def is_silent() -> Q:
     """The running tasks that no worker has confirmed in time."""
-    now = timezone.now()
-    is_overdue = Q(seen_at__lt=now - SILENCE_MAX)
-    was_confirmed = is_overdue & Q(seen_at__gte=F("last_attempted_at"))
-    was_never_confirmed = (is_overdue | Q(seen_at=None)) & Q(last_attempted_at__lt=now - UNCONFIRMED_MAX)
-    return Q(status=TaskResultStatus.RUNNING) & (was_confirmed | was_never_confirmed)
+    return Q(status=TaskResultStatus.RUNNING) & (Q(seen_at__lt=timezone.now() - SILENCE_MAX) | Q(seen_at=None))
 
 
 def is_idle() -> Q:
