@@ -14,8 +14,9 @@ use super::proxy::{Fault, Proxy};
 use crate::commands::apply::applier::{Applier, ResourceSet};
 use crate::controllers::topic::ValidatedTopic;
 use crate::controllers::topic::apply::{ApplyOutcome, Creation, apply};
+use crate::controllers::topic::ownership::before_creation;
 use crate::controllers::topic::plan::TopicChange;
-use crate::controllers::topic::status::{StatusInput, before_creation, status};
+use crate::controllers::topic::status::{StatusInput, status};
 use crate::controllers::topic::validate::validate;
 use crate::kafka::monitor::ClusterMonitor;
 

@@ -3,7 +3,7 @@
 pub(crate) mod apply;
 mod growth;
 pub(crate) mod mirror;
-mod ownership;
+pub(crate) mod ownership;
 pub(crate) mod plan;
 pub(crate) mod reconcile;
 mod report;

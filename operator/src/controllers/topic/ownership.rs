@@ -3,7 +3,6 @@
 use millrace_crds::{ConditionStatus, TopicOrigin, TopicStatus};
 use millrace_metadata::config::MIRROR_STATE;
 
-use super::status::{before_creation, creator, origin_of_existing, with_creator};
 use crate::kafka::topics::TopicObservation;
 use crate::model::conditions::{MIRRORING, has};
 use crate::model::problem::Problem;
@@ -89,6 +88,48 @@ pub(super) fn shows_creation(status: &TopicStatus, id: &str, namespace: &str) ->
     status.topic_id.as_deref() == Some(id) && creator(status, namespace) == Some(namespace)
 }
 
+/// The status before the topic is created. With it, an operator that crashes after the creation knows that it
+/// created the topic.
+pub(crate) fn before_creation(before: &TopicStatus, name: &str) -> TopicStatus {
+    TopicStatus {
+        topic_name: Some(name.to_owned()),
+        topic_id: None,
+        origin: Some(TopicOrigin::Created),
+        origin_namespace: None,
+        ..before.clone()
+    }
+}
+
+/// The origin of a topic that exists with `id`. If the id has changed, another client has deleted the topic and created
+/// it again, so it keeps its configs and replicas.
+fn origin_of_existing(before: &TopicStatus, id: &str) -> Option<TopicOrigin> {
+    let is_other = before.topic_id.as_ref().is_some_and(|known| known != id);
+    if is_other { Some(TopicOrigin::Adopted) } else { before.origin }
+}
+
+/// The namespace that has created the topic of a Topic in `namespace`, if the status shows it.
+pub(super) fn creator<'a>(status: &'a TopicStatus, namespace: &'a str) -> Option<&'a str> {
+    status.origin_namespace.as_deref().or((status.origin == Some(TopicOrigin::Created)).then_some(namespace))
+}
+
+/// The status of a Topic in `namespace` whose topic has this `id`, and was created by the namespace `recorded`. A new Topic
+/// adopts a topic of its own namespace like any other.
+pub(super) fn with_creator(
+    before: &TopicStatus,
+    id: &str,
+    namespace: &str,
+    recorded: Option<&str>,
+) -> TopicStatus {
+    let mut status = before.clone();
+    if recorded == Some(namespace) {
+        status.origin = origin_of_existing(before, id).or(Some(TopicOrigin::Adopted));
+        (status.topic_id, status.origin_namespace) = (Some(id.to_owned()), Some(namespace.to_owned()));
+    } else {
+        status.origin_namespace.take_if(|creator| creator == namespace);
+    }
+    status
+}
+
 /// A mirror can fill an empty topic that the Topic has created. Its configs then come from the source, so the Topic
 /// must not reset them. The namespace keeps its rights as the creator.
 fn adopt_mirror(status: &mut TopicStatus, topic: &TopicObservation, namespace: &str) {
@@ -169,6 +210,15 @@ mod tests {
         assert_eq!(after("shop", "a"), (true, Created, true));
         assert_eq!(after("bank", "a"), (true, Created, false));
         assert_eq!(after("shop", "b"), (false, Adopted, false));
+    }
+
+    #[test]
+    fn a_topic_that_another_client_created_again_is_adopted() {
+        let own = created("old");
+        assert_eq!(origin_of_existing(&own, "old"), Some(Created));
+        assert_eq!(origin_of_existing(&own, "new"), Some(Adopted));
+        // The operator creates it again, and crashes before it knows the new id.
+        assert_eq!(origin_of_existing(&before_creation(&own, "orders"), "new"), Some(Created));
     }
 
     #[test]

@@ -11,9 +11,9 @@ use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::apply::apply;
-use super::ownership::{self, Observed, shows_creation};
+use super::ownership::{self, Observed, creator, shows_creation};
 use super::report::{Report, report};
-use super::status::{StatusInput, creator};
+use super::status::StatusInput;
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::{self, TopicObservation};

@@ -61,48 +61,6 @@ impl<'a> StatusInput<'a> {
     }
 }
 
-/// The status before the topic is created. With it, an operator that crashes after the creation knows that it
-/// created the topic.
-pub(crate) fn before_creation(before: &TopicStatus, name: &str) -> TopicStatus {
-    TopicStatus {
-        topic_name: Some(name.to_owned()),
-        topic_id: None,
-        origin: Some(TopicOrigin::Created),
-        origin_namespace: None,
-        ..before.clone()
-    }
-}
-
-/// The origin of a topic that exists with `id`. If the id has changed, another client has deleted the topic and created
-/// it again, so it keeps its configs and replicas.
-pub(crate) fn origin_of_existing(before: &TopicStatus, id: &str) -> Option<TopicOrigin> {
-    let is_other = before.topic_id.as_ref().is_some_and(|known| known != id);
-    if is_other { Some(TopicOrigin::Adopted) } else { before.origin }
-}
-
-/// The namespace that has created the topic of a Topic in `namespace`, if the status shows it.
-pub(crate) fn creator<'a>(status: &'a TopicStatus, namespace: &'a str) -> Option<&'a str> {
-    status.origin_namespace.as_deref().or((status.origin == Some(TopicOrigin::Created)).then_some(namespace))
-}
-
-/// The status of a Topic in `namespace` whose topic has this `id`, and was created by the namespace `recorded`. A new Topic
-/// adopts a topic of its own namespace like any other.
-pub(crate) fn with_creator(
-    before: &TopicStatus,
-    id: &str,
-    namespace: &str,
-    recorded: Option<&str>,
-) -> TopicStatus {
-    let mut status = before.clone();
-    if recorded == Some(namespace) {
-        status.origin = origin_of_existing(before, id).or(Some(TopicOrigin::Adopted));
-        (status.topic_id, status.origin_namespace) = (Some(id.to_owned()), Some(namespace.to_owned()));
-    } else {
-        status.origin_namespace.take_if(|it| it == namespace);
-    }
-    status
-}
-
 /// The status after the changes were applied.
 pub(crate) fn status(before: &TopicStatus, input: &StatusInput<'_>, now: Timestamp) -> TopicStatus {
     let (outcome, mut status) = (input.outcome, figures(before, input, now));
@@ -355,6 +313,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+    use crate::controllers::topic::ownership::{before_creation, creator, with_creator};
     use crate::kafka::configs::{Config, ConfigType};
     use crate::kafka::topics::PartitionObservation;
 
@@ -467,17 +426,6 @@ mod tests {
         assert_eq!(reconciled(&first, Some(&hanging), 90), first);
         assert_eq!(reconciled(&first, None, 90), first, "after a restart of the operator");
         assert_eq!(reconciled(&first, Some(&[]), 90).conditions, first.conditions[..2]);
-    }
-
-    #[test]
-    fn a_topic_that_another_client_created_again_is_adopted() {
-        use TopicOrigin::{Adopted, Created};
-        let own =
-            TopicStatus { topic_id: Some("old".into()), origin: Some(Created), ..TopicStatus::default() };
-        assert_eq!(origin_of_existing(&own, "old"), Some(Created));
-        assert_eq!(origin_of_existing(&own, "new"), Some(Adopted));
-        // The operator creates it again, and crashes before it knows the new id.
-        assert_eq!(origin_of_existing(&before_creation(&own, "orders"), "new"), Some(Created));
     }
 
     #[test]
