@@ -23,6 +23,8 @@ const LEAD_SECONDS: f64 = 60.0;
 const ALARM: f64 = 1.0 / 3.0;
 /// The time for new members to start, rebalance and warm up.
 const SETTLING: Duration = Duration::from_secs(105);
+/// Jobs that have waited for this long without a measurement are too long to give one soon.
+const MEASURING: Duration = Duration::from_secs(45);
 /// More members are not worth it if they relieve the busiest member by less than this part of its capacity.
 const RELIEF_MIN: f64 = 0.1;
 
@@ -103,6 +105,10 @@ impl RateRule {
         self.changed_at.is_some_and(|changed_at| now - changed_at < SETTLING)
     }
 
+    fn awaits_members(&self, now: Instant) -> bool {
+        self.is_settling(now) && self.has_grown
+    }
+
     /// How many replicas the group should have. It does not grow beyond `max`.
     pub(super) fn recommend(&mut self, sizing: &Sizing<'_>, max: i32) -> Advice {
         let lasting = sizing.replicas_to_keep(max);
@@ -112,57 +118,33 @@ impl RateRule {
 
     fn choose(&mut self, sizing: &Sizing<'_>, lasting: Option<i32>, max: i32) -> (i32, Cause) {
         let Sizing { target, group, measurements, capacity, now, .. } = *sizing;
-        let (current, is_settling) = (self.replicas, self.is_settling(now));
-        let awaits_members = is_settling && self.has_grown;
-        let (is_queue, loads) = (group.share.is_some(), || measurements.partitions.values());
-        self.has_grown_for_poll &= !loads().any(|load| load.advances_in_backlog(now));
+        let (current, is_queue) = (self.replicas, group.share.is_some());
+        self.has_grown_for_poll &=
+            !measurements.partitions.values().any(|load| load.advances_in_backlog(now));
 
-        // A worker needs a job of its own.
+        // A worker needs a job of its own. A queue keeps its busy workers, also beyond the chosen size.
         let jobs = i32::try_from(group.unread_records()).ok().filter(|_| is_queue);
         let most = jobs.map_or(max, |jobs| sizing.replicas_for(jobs).min(max));
         let grown = |replicas: i32| replicas.min(most).max(current);
+        let running = if is_queue { sizing.replicas_for(group.members).max(current) } else { current };
 
         // A measurement continues while new pods start, so slow pods are requested before it is complete.
         let busy = Vec::from_iter(measurements.members_measured_within(self.start_time));
         let guess = busy.iter().map(BusyMember::speed_min).sum::<f64>() / busy.len() as f64;
         let expected = capacity.expected().or((!busy.is_empty()).then_some(guess));
 
-        // After partitions are added, one member can get two busy partitions, so the group may grow before it has a backlog.
-        let may_grow = |capacity| {
-            self.is_outrun(sizing, capacity)
-                || sizing.since_growth.is_some_and(|time| time < SETTLING)
-                || is_queue && self.requested_at.is_none() && measurements.longest_wait(now) > target / 2
-                || !awaits_members
-                    && busy.iter().any(|member| may_miss(target, member.lag, member.write_rate, member.speed))
-        };
-
-        let is_late = measurements.longest_wait(now) > target;
-        // The group does not grow if only one member stops committing, because a rebalance would make the others wait for that
-        // member.
-        let is_in_long_poll = is_late && measurements.silence(now) > target && !awaits_members && !is_queue;
-
-        // Long jobs give no measurement, and neither do consumers that choose their partitions themselves or keep rebalancing.
-        let is_measured = capacity.age(now).is_some_and(|age| age < SETTLING);
-        let is_too_slow = if is_queue {
-            is_late && !awaits_members && self.requested_at.is_none()
-        } else {
-            !is_settling && loads().any(|load| load.is_late_in_backlog(target, now))
-        };
-        // A queue keeps its busy workers, also beyond the chosen size.
-        let running = if is_queue { sizing.replicas_for(group.members).max(current) } else { current };
-
         match expected {
             _ if current == 0 && group.unread_records() == 0 => (0, Cause::Records),
-            Some(capacity) if may_grow(capacity) => {
+            Some(capacity) if self.may_grow(sizing, &busy, capacity) => {
                 (grown(sizing.replicas_to_grow(capacity, max)), Cause::Rates(capacity))
             }
             _ if current == 0 => (1, Cause::Records),
-            _ if is_in_long_poll && !self.has_grown_for_poll && current < max => {
+            _ if self.is_in_long_poll(sizing) && !self.has_grown_for_poll && current < max => {
                 self.has_grown_for_poll = true;
                 (current + 1, Cause::LongPoll)
             }
-            _ if is_too_slow && !is_measured => (grown(running * 2), Cause::Unmeasured),
-            _ if is_settling || !measurements.knows_write_rates() => (current, Cause::Unchanged),
+            _ if self.is_late_unmeasured(sizing) => (grown(running * 2), Cause::Unmeasured),
+            _ if self.is_settling(now) || !measurements.knows_write_rates() => (current, Cause::Unchanged),
             _ if measurements.longest_recent_wait(now) > target => (current, Cause::Unchanged),
             _ => match (lasting, expected) {
                 (Some(0), _) => (0, Cause::Records),
@@ -175,12 +157,47 @@ impl RateRule {
         }
     }
 
+    fn may_grow(&self, sizing: &Sizing<'_>, busy: &[BusyMember], capacity: f64) -> bool {
+        let Sizing { target, measurements, now, .. } = *sizing;
+        let is_behind = |member: &BusyMember| may_miss(target, member.lag, member.write_rate, member.speed);
+        let has_waiting_job = sizing.is_measured_queue()
+            && self.requested_at.is_none()
+            && measurements.longest_wait(now) > target / 2;
+        // After partitions are added, one member can get two busy partitions, so the group may grow before it has a backlog.
+        let has_new_partitions = sizing.since_growth.is_some_and(|time| time < SETTLING);
+
+        has_waiting_job
+            || has_new_partitions
+            || self.is_outrun(sizing, capacity)
+            || !self.awaits_members(now) && busy.iter().any(is_behind)
+    }
+
+    /// It is not enough that one member stops committing, because a rebalance would make the others wait for that member.
+    fn is_in_long_poll(&self, sizing: &Sizing<'_>) -> bool {
+        let Sizing { target, group, measurements, now, .. } = *sizing;
+        let is_silent = measurements.longest_wait(now) > target && measurements.silence(now) > target;
+        is_silent && group.share.is_none() && !self.awaits_members(now)
+    }
+
+    /// Long jobs give no measurement, and neither do consumers that choose their partitions themselves or keep rebalancing.
+    fn is_late_unmeasured(&self, sizing: &Sizing<'_>) -> bool {
+        let Sizing { target, group, measurements, capacity, now, .. } = *sizing;
+        let is_late = if group.share.is_some() {
+            let has_workers = self.requested_at.is_none() && !self.awaits_members(now);
+            has_workers && measurements.longest_wait(now) > target.max(MEASURING)
+        } else {
+            let mut loads = measurements.partitions.values();
+            !self.is_settling(now) && loads.any(|load| load.is_late_in_backlog(target, now))
+        };
+        is_late && capacity.age(now).is_none_or(|age| age >= SETTLING)
+    }
+
     /// Whether the requested replicas are about to miss the target together, although no member has shown a backlog yet.
     fn is_outrun(&self, sizing: &Sizing<'_>, capacity: f64) -> bool {
         let Sizing { target, group, measurements, now, .. } = *sizing;
         // Otherwise a lag can also mean that the members commit rarely, or that a partition has stalled.
         let is_waking = self.replicas == 0 || group.members == 0 && self.is_settling(now);
-        let lag = (is_waking || group.share.is_some()).then(|| measurements.lag());
+        let lag = (is_waking || sizing.is_measured_queue()).then(|| measurements.lag());
         let risen = measurements.risen_write_rate();
 
         let speed = capacity * f64::from(self.replicas.saturating_mul(sizing.per_pod));
@@ -192,6 +209,11 @@ impl RateRule {
 impl Sizing<'_> {
     pub(super) fn replicas_for(&self, members: i32) -> i32 {
         super::replicas_for(members, self.per_pod)
+    }
+
+    /// A queue without a recent capacity tries fewer workers, and must keep them until they are measured.
+    fn is_measured_queue(&self) -> bool {
+        self.group.share.is_some() && self.capacity.recent(self.now).is_some()
     }
 
     /// The size that works off the backlog in `seconds`.

@@ -161,3 +161,14 @@ fn running_jobs_are_no_backlog() {
         check(Kind::Queue, &what, 20, |seed| steady_queue(seconds, seed).replica_seconds / HOUR);
     }
 }
+
+#[test]
+fn a_queue_with_an_old_capacity_is_measured_again_in_one_attempt() {
+    for (speed, sizes) in [(2.0, 6..=9), (8.0, 2..=3)] {
+        let mut queue = measured(Kind::Queue, QUICK_START, 12.0, 0);
+        queue.speed = speed;
+        let outcome = queue.run(6 * HOUR, 12.0);
+        let workers = queue.members.len();
+        assert!(outcome.changes <= 8 && sizes.contains(&workers), "{workers} workers after {outcome:?}");
+    }
+}
