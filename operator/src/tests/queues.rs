@@ -283,6 +283,24 @@ fn a_compacted_topic_refuses_a_new_queue_and_is_reported_for_an_existing_one(clu
     until("the problem ends", || set_up(cluster, &keyed, &new_resource()).problem.is_none().then_some(()));
 }
 
+fn the_jobs_that_a_worker_holds_are_started(cluster: &Fixture) {
+    let (holders, context) = (queue("holders", "held"), new_resource());
+    cluster.create("held", 1);
+    cluster.produce("held", 0, 3);
+    set_up(cluster, &holders, &context);
+    let started =
+        |seen: GroupObservation| seen.share.map(|share| (share.started_jobs, share.has_http_workers));
+    assert_eq!(started(until_lag(cluster, &holders, 3)), Some((Some(0), false)));
+
+    let config = ShareConsumerConfig::new(&cluster.servers, "holders");
+    let mut member = cluster.wait(async { ShareConsumer::new(config, ["held"]).unwrap() });
+    let jobs = until("the member has jobs", || {
+        Some(cluster.wait(member.poll(Duration::from_millis(200))).unwrap()).filter(|jobs| !jobs.is_empty())
+    });
+    assert_eq!(started(observe(cluster, &holders)), Some((Some(jobs.len() as i64), false)));
+    cluster.wait(member.close(TIMEOUT)).unwrap();
+}
+
 #[test]
 fn setup() {
     let broker = Millrace::start(&[]);
@@ -291,6 +309,7 @@ fn setup() {
     the_start_that_the_operator_has_stored_is_no_choice(&cluster);
     a_dead_letter_topic_is_created_only_if_it_is_free(&cluster);
     a_compacted_topic_refuses_a_new_queue_and_is_reported_for_an_existing_one(&cluster);
+    the_jobs_that_a_worker_holds_are_started(&cluster);
 }
 
 fn a_topic_that_was_missing_starts_at_its_first_record(cluster: &Fixture) {
