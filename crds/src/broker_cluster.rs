@@ -270,6 +270,11 @@ pub struct StorageSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub class_name: Option<String>,
+    /// Name of a VolumeAttributesClass, which sets the speed of the volumes. Can change while the brokers run. Needs
+    /// Kubernetes 1.34 and a storage driver that supports it (default: the operator does not change the volumes' class).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub volume_attributes_class_name: Option<String>,
     /// Whether to keep the volumes when the BrokerCluster is deleted or a broker is removed (default: true).
     /// A new BrokerCluster with the same name, or a new broker with the same id, uses them. The Secrets with the CAs of
     /// spec.security are kept as well.
@@ -407,7 +412,7 @@ pub struct BrokerClusterStatus {
     /// Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress.
     /// Replicated: all topics have several replicas, so that they remain available while a broker restarts.
     /// Rebalancing: partitions move, because brokers were added or removed, or on request.
-    /// StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack.
+    /// StorageResized: the volumes have the size and the attributes of the spec. RackKnown: all brokers have a rack.
     /// Spread: no node or zone has a majority of the controllers.
     /// StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs
     /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or has just started, sidecars fail,

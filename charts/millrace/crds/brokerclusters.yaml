@@ -2057,6 +2057,11 @@ spec:
                           x-kubernetes-validations:
                           - message: the size must be a quantity such as 10Gi
                             rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
+                        volumeAttributesClassName:
+                          description: 'Name of a VolumeAttributesClass, which sets the speed of the volumes. Can change while the brokers run. Needs Kubernetes 1.34 and a storage driver that supports it (default: the operator does not change the volumes'' class).'
+                          maxLength: 253
+                          minLength: 1
+                          type: string
                       required:
                       - size
                       type: object
@@ -2263,6 +2268,11 @@ spec:
                     x-kubernetes-validations:
                     - message: the size must be a quantity such as 10Gi
                       rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))
+                  volumeAttributesClassName:
+                    description: 'Name of a VolumeAttributesClass, which sets the speed of the volumes. Can change while the brokers run. Needs Kubernetes 1.34 and a storage driver that supports it (default: the operator does not change the volumes'' class).'
+                    maxLength: 253
+                    minLength: 1
+                    type: string
                 required:
                 - size
                 type: object
@@ -2396,7 +2406,7 @@ spec:
                 description: Id of the Kafka cluster. It changes only after all volume claims were deleted, or without storage.
                 type: string
               conditions:
-                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. Spread: no node or zone has a majority of the controllers. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or has just started, sidecars fail, or a volume claim was deleted. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod, because there are no volumes or a volume claim was deleted. InsecureListeners: anyone who can reach these listeners needs no login. Secured: spec.security is in effect. NamespacesIsolated: False while allowedNamespaces can use all topics without a login. CertificatesReady: False if a Secret with a certificate cannot be used. ReplacingCA: a CA is being replaced. RoutesAccepted: the Gateways have accepted all TLSRoutes. BackedUp: the newest complete restore point is at most three intervals old. Restored: the cluster was restored from a backup; only with objectStorage.restore. Migrated: False until the cluster of spec.migration is taken over; the message says what happens next. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size and the attributes of the spec. RackKnown: all brokers have a rack. Spread: no node or zone has a majority of the controllers. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or has just started, sidecars fail, or a volume claim was deleted. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod, because there are no volumes or a volume claim was deleted. InsecureListeners: anyone who can reach these listeners needs no login. Secured: spec.security is in effect. NamespacesIsolated: False while allowedNamespaces can use all topics without a login. CertificatesReady: False if a Secret with a certificate cannot be used. ReplacingCA: a CA is being replaced. RoutesAccepted: the Gateways have accepted all TLSRoutes. BackedUp: the newest complete restore point is at most three intervals old. Restored: the cluster was restored from a backup; only with objectStorage.restore. Migrated: False until the cluster of spec.migration is taken over; the message says what happens next. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:

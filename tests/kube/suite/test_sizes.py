@@ -86,3 +86,26 @@ def test_a_volume_grows_up_to_its_limit(kafka: KafkaNamespace, audit: Audit, tmp
         time.sleep(SETTLED_S)
         writes = audit.writes(mark, "system:serviceaccount:millrace:")
         assert [write for write in writes if kafka.name in write and "leases" not in write] == []
+
+
+def test_running_volumes_get_an_attributes_class(kafka: KafkaNamespace) -> None:
+    storage = {"size": "1Gi", "retainOnDelete": False}
+    kafka.apply(manifest(storage=storage))
+    kafka.wait_ready(CLUSTER)
+    broker = kafka.get("pod main-broker-0")["metadata"]["uid"]
+
+    def report(status: dict | None) -> None:
+        """Takes the part of the storage driver."""
+        kafka.kubectl(f"patch {CLAIM} --subresource=status --type merge -p '{json.dumps({'status': {'modifyVolumeStatus': status}})}'")
+
+    def request(name: str) -> None:
+        kafka.apply(manifest(storage={**storage, "volumeAttributesClassName": name}))
+        kafka.kubectl(f"wait {CLAIM} --for=jsonpath={{.spec.volumeAttributesClassName}}={name} --timeout=50s")
+
+    request("fsat")
+    report({"status": "Pending", "targetVolumeAttributesClassName": "fsat"})
+    assert "fsat" in kafka.wait_condition(CLUSTER, "StorageResized", "False", "AttributesRejected")["message"]
+    request("fast")
+    report(None)
+    kafka.wait_condition(CLUSTER, "StorageResized", "True", "Resized")
+    assert kafka.get("pod main-broker-0")["metadata"]["uid"] == broker

@@ -110,6 +110,10 @@ pub(crate) struct Volume {
     pub message: Option<String>,
     /// The storage cannot provide the requested size.
     pub is_infeasible: bool,
+    /// The VolumeAttributesClass that the claim requests.
+    pub attributes_class: Option<String>,
+    /// `Pending`, `InProgress` or `Infeasible`, until the volume has that class.
+    pub modification: Option<String>,
     /// The name of the PersistentVolume if the claim was deleted. The claim remains as long as a pod uses it.
     pub released_with_pod: Option<String>,
 }

@@ -84,17 +84,23 @@ impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
             Action::DeleteUnboundClaims(unused) => claims().delete_unbound(&unused).await?,
             Action::DeleteClaim(name) => claims().delete_drained(&name).await?,
             Action::AnnotateClaim(claim) => {
-                ignore_not_found(volumes::patch(client, key, &claim.name, claim.patch()).await)?;
+                ignore_not_found(volumes::patch(client, key, &claim.name, claim.patch()).await.map(drop))?;
             }
             Action::MarkClaim { name, is_secured } => {
                 let phase = is_secured.then_some(SecurityPhase::Secured);
                 let patch = json!({ "metadata": { "annotations": { PHASE_ANNOTATION: phase } } });
-                ignore_not_found(volumes::patch(client, key, &name, patch).await)?;
+                ignore_not_found(volumes::patch(client, key, &name, patch).await.map(drop))?;
+            }
+            Action::ModifyClaim { name, class } => {
+                match volumes::set_attributes_class(client, key, &name, &class).await? {
+                    Ok(()) => outcome.resized_claims.push(name),
+                    Err(rejection) => outcome.class_rejection = Some(rejection),
+                }
             }
             Action::ResizeClaim { name, size } => {
                 let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
                 match volumes::patch(client, key, &name, patch).await {
-                    Ok(()) => {
+                    Ok(_) => {
                         self.reconciler
                             .event("VolumeGrowing", format!("requested {size} for volume {name}"))
                             .await;

@@ -419,6 +419,8 @@ fn volume(claim: &PersistentVolumeClaim) -> Volume {
             .map(|condition| condition.message.filter(|text| !text.is_empty()).unwrap_or(condition.type_)),
         // ControllerResizeInfeasible or NodeResizeInfeasible.
         is_infeasible: resizing.is_some_and(|resizing| resizing.ends_with("Infeasible")),
+        attributes_class: claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone()),
+        modification: status.modify_volume_status.map(|modification| modification.status),
         released_with_pod: claim
             .metadata
             .deletion_timestamp

@@ -6,7 +6,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::events::EventType;
 use kube::{Api, Client, ResourceExt};
 use millrace_crds::BrokerCluster;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::controllers::broker_cluster::ValidatedCluster;
 use crate::controllers::broker_cluster::claims::is_unbound;
@@ -116,16 +116,33 @@ pub(super) async fn patch(
     cluster: &ObjectKey,
     name: &str,
     patch: Value,
-) -> kube::Result<()> {
+) -> kube::Result<PersistentVolumeClaim> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-    api.patch(name, &params, &Patch::Merge(patch)).await.map(drop)
+    api.patch(name, &params, &Patch::Merge(patch)).await
+}
+
+/// The inner error says why Kubernetes has not accepted the class.
+pub(super) async fn set_attributes_class(
+    client: &Client,
+    cluster: &ObjectKey,
+    name: &str,
+    class: &str,
+) -> kube::Result<Result<(), String>> {
+    match patch(client, cluster, name, json!({ "spec": { "volumeAttributesClassName": class } })).await {
+        // An API server without this feature drops the field.
+        Ok(claim) => Ok(claim
+            .spec
+            .and_then(|spec| spec.volume_attributes_class_name)
+            .map(drop)
+            .ok_or_else(|| "that needs Kubernetes 1.34".to_owned())),
+        Err(kube::Error::Api(status)) if [403, 404, 422].contains(&status.code) => Ok(Err(status.message)),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -62,6 +62,11 @@ pub(crate) enum Action {
         name: String,
         size: String,
     },
+    /// Requests a VolumeAttributesClass. The pass continues if Kubernetes rejects that.
+    ModifyClaim {
+        name: String,
+        class: String,
+    },
 
     Brokers(Request),
 
@@ -147,6 +152,8 @@ pub(crate) struct Outcome {
     pub(crate) eviction_refusal: Option<String>,
     pub(crate) resized_claims: Vec<String>,
     pub(crate) resize_rejection: Option<String>,
+    /// Of [`Action::ModifyClaim`].
+    pub(crate) class_rejection: Option<String>,
     /// Of [`Action::BeginUpgrade`] and [`Action::FollowRoll`].
     pub(crate) upgrade: Option<Upgrade>,
     /// The step that [`Action::FollowRoll`] allows.

@@ -1,4 +1,4 @@
-//! Chooses the size of the volumes: that of the spec, or up to `storage.maxSize` as they fill.
+//! Chooses the size of the volumes, which is that of the spec or up to `storage.maxSize` as they fill, and their attributes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::objects::{Change, Kind};
 use super::observed::Observed;
 use super::pass::{Pass, Planned};
 use super::status::storage_resized;
-use super::volumes::{self, UnboundClaims};
+use super::volumes::{self, Modification, UnboundClaims};
 use crate::controllers::broker_cluster::ValidatedCluster;
 use crate::controllers::broker_cluster::build::properties::log_dir;
 use crate::controllers::broker_cluster::children::{Volume, claim_of};
@@ -23,6 +23,7 @@ use crate::model::quantity::bytes;
 
 /// How often the free space of volumes that may grow is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(20);
+const ATTRIBUTES_REJECTED: &str = "AttributesRejected";
 
 pub(super) fn is_automatic(cluster: &ValidatedCluster) -> bool {
     cluster.node_sets().filter_map(NodeSet::storage).any(|storage| storage.max_size.is_some())
@@ -57,6 +58,28 @@ pub(super) fn request(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
         actions.extend(plan.resize.into_iter().map(|name| Action::ResizeClaim { name, size: size.clone() }));
         pass.resize.pending.extend(plan.resizing);
         pass.resize.problem = pass.resize.problem.take().or(problem);
+
+        let Some(class) = nodes.storage().and_then(|storage| storage.volume_attributes_class_name.as_ref())
+        else {
+            continue;
+        };
+        for volume in &volumes {
+            let name = volume.name.clone();
+            match volumes::modification(class, volume) {
+                Some(Modification::Request) => {
+                    actions.push(Action::ModifyClaim { name, class: class.clone() })
+                }
+                Some(Modification::Wait) => {
+                    pass.resize.pending.push(format!("{name} (to the class {class})"))
+                }
+                Some(Modification::Stuck(reason)) => {
+                    let message =
+                        format!("volume {name} does not get the VolumeAttributesClass {class}: {reason}");
+                    pass.resize.problem.get_or_insert(Problem::new(ATTRIBUTES_REJECTED, message));
+                }
+                None => {}
+            }
+        }
     }
     Ok(actions)
 }
@@ -64,7 +87,13 @@ pub(super) fn request(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
 /// The condition StorageResized, after the actions of [`request`].
 pub(super) fn condition(pass: &Pass, outcome: &Outcome) -> Condition {
     let resizing = [&pass.resize.pending[..], &outcome.resized_claims].concat();
-    match (&pass.resize.problem, outcome.resize_rejection.as_deref()) {
+    let rejected = outcome.class_rejection.as_ref().map(|rejection| {
+        Problem::new(
+            ATTRIBUTES_REJECTED,
+            format!("the volumes cannot get storage.volumeAttributesClassName: {rejection}"),
+        )
+    });
+    match (pass.resize.problem.as_ref().or(rejected.as_ref()), outcome.resize_rejection.as_deref()) {
         (Some(problem), None) if resizing.is_empty() => {
             is_false(STORAGE_RESIZED, problem.reason, &problem.message)
         }

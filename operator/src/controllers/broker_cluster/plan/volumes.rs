@@ -43,6 +43,29 @@ pub(crate) fn plan(size: &str, volumes: &[Volume]) -> VolumePlan {
     plan
 }
 
+/// What a volume needs to get the VolumeAttributesClass of the spec.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Modification {
+    Request,
+    Wait,
+    /// With the reason.
+    Stuck(&'static str),
+}
+
+/// `None` if the volume has the class, or has no storage yet. The claim template cannot change, so it does not name the class: a
+/// misspelt one would keep all new claims Pending.
+pub(super) fn modification(class: &str, volume: &Volume) -> Option<Modification> {
+    volume.capacity.as_ref()?;
+    if volume.attributes_class.as_deref() != Some(class) {
+        return Some(Modification::Request);
+    }
+    Some(match volume.modification.as_deref()? {
+        "Pending" => Modification::Stuck("that class may not exist"),
+        "Infeasible" => Modification::Stuck("the storage driver has refused it"),
+        _ => Modification::Wait,
+    })
+}
+
 /// The volumes of a set of nodes.
 pub(super) fn of(nodes: NodeSet<'_>, children: &Children) -> Vec<Volume> {
     children.volumes.iter().filter(|volume| nodes.has_claim(&volume.name)).cloned().collect()
@@ -117,6 +140,26 @@ mod tests {
         ];
         let resizing = vec!["data-3".into(), "data-5 (not bound yet)".into()];
         assert_eq!(plan("2Gi", &volumes), VolumePlan { resize: vec!["data-0".into()], resizing });
+    }
+
+    #[test]
+    fn bound_volumes_get_the_attributes_class() {
+        let needed = |capacity, class: Option<&str>, status: Option<&str>| {
+            let (attributes_class, status) = (class.map(str::to_owned), status.map(str::to_owned));
+            modification(
+                "fast",
+                &Volume { attributes_class, modification: status, ..volume("data-0", "1Gi", capacity) },
+            )
+        };
+        let bound = Some("1Gi");
+        assert_eq!(needed(None, None, None), None);
+        assert_eq!(needed(bound, None, None), Some(Modification::Request));
+        assert_eq!(needed(bound, Some("fsat"), Some("Pending")), Some(Modification::Request));
+        assert_eq!(needed(bound, Some("fast"), Some("InProgress")), Some(Modification::Wait));
+        for status in ["Pending", "Infeasible"] {
+            assert!(matches!(needed(bound, Some("fast"), Some(status)), Some(Modification::Stuck(_))));
+        }
+        assert_eq!(needed(bound, Some("fast"), None), None);
     }
 
     #[test]
