@@ -23,6 +23,8 @@ const LEAD_SECONDS: f64 = 60.0;
 const ALARM: f64 = 1.0 / 3.0;
 /// The time for new members to start, rebalance and warm up.
 const SETTLING: Duration = Duration::from_secs(105);
+/// Pods can start this much faster than the previous ones. Their rebalance would then end a measurement before it is complete.
+const START_MARGIN: Duration = Duration::from_secs(10);
 /// Jobs that have waited for this long without a measurement are too long to give one soon.
 const MEASURING: Duration = Duration::from_secs(45);
 /// More members are not worth it if they relieve the busiest member by less than this part of its capacity.
@@ -129,7 +131,9 @@ impl RateRule {
         let running = if is_queue { sizing.replicas_for(group.members).max(current) } else { current };
 
         // A measurement continues while new pods start, so slow pods are requested before it is complete.
-        let busy = Vec::from_iter(measurements.members_measured_within(self.start_time));
+        let busy = Vec::from_iter(
+            measurements.members_measured_within(self.start_time.saturating_sub(START_MARGIN)),
+        );
         let guess = busy.iter().map(BusyMember::speed_min).sum::<f64>() / busy.len() as f64;
         let expected = capacity.expected().or((!busy.is_empty()).then_some(guess));
 

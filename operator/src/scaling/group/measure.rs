@@ -371,10 +371,9 @@ impl Measurements {
         self.members_measured_within(Duration::ZERO)
     }
 
-    /// The members that will be among [`Self::busy_members`] a poll before `time` has passed, with their speed so far.
+    /// The members that will be among [`Self::busy_members`] within `time`, with their speed so far.
     pub(super) fn members_measured_within(&self, time: Duration) -> impl Iterator<Item = BusyMember> {
-        let lead = time.saturating_sub(Duration::from_secs_f64(POLL_SECONDS));
-        let span_min = SPEED_WINDOW_MIN.saturating_sub(lead).max(GUESS_WINDOW_MIN);
+        let span_min = SPEED_WINDOW_MIN.saturating_sub(time).max(GUESS_WINDOW_MIN);
         let members = self.workers.unwrap_or(1);
         let (copies, members) = (members.unsigned_abs() as usize, f64::from(members));
         let measured = self
