@@ -5,6 +5,8 @@ metadata:
   name: analytics
 spec:
   topics: [clicks]
+  maxLag:
+    seconds: 60
   autoscaling:
     targetRef:
       name: analytics

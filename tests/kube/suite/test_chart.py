@@ -227,7 +227,7 @@ def test_the_manual_installs_over_other_definitions_and_upgrades_after_kubectl(s
     release.kubectl("scale brokercluster main --replicas 3")
     release.kubectl("""patch brokercluster main --type merge -p '{"spec":{"storage":{"maxSize":"3Gi"}}}'""")
     for command in [helm_upgrade("broker/docs/kubernetes/upgrading.md", release), without_cluster(release)]:
-        shell.run(command, deadline_s=600)
+        shell.run(f"TAG=0.1.0; {command}", deadline_s=600)
     spec = release.get("brokercluster main")["spec"]
     assert (spec["replicas"], spec["storage"]["maxSize"]) == (3, "3Gi")
 

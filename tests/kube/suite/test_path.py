@@ -123,6 +123,11 @@ def check_a_topic_in_the_wrong_namespace(shell):
     release.kubectl("delete topic lost")
 
 
+def upgraded_image(shell):
+    """The image that the guide on upgrading builds."""
+    return f"millrace:{shell.run('git rev-parse --short HEAD').strip()}"
+
+
 @pytest.fixture
 def reader(shell, local_node, monkeypatch, tmp_path):
     require("helm-4")
@@ -130,6 +135,7 @@ def reader(shell, local_node, monkeypatch, tmp_path):
     archive = REPOSITORY / "target/image/prometheus.tar"
     image = shell.run(f"tests/kube/prometheus-image {archive}").strip()
     local_node.load(archive)
+    local_node.tag("millrace:0.1.0", upgraded_image(shell))
     # The node's DNS has no cache, so restarts need no pause.
     replacements = {"millrace --create-namespace": "millrace --create-namespace --set operator.restartPauseSeconds=0"}
     changes = {"prometheus.yaml": (r"image: \S+", f"image: {image}"), "grafana.yaml": (r"(?m)^  template:", "  replicas: 0\n  template:")}
@@ -162,5 +168,8 @@ def test_the_readme_and_each_guide_work_one_after_another(reader, tmp_path):
         if guide == "monitoring":
             check_the_plain_manifests(reader.shell)
 
-    assert reader.default.get("brokercluster main")["spec"]["replicas"] == 5
+    upgraded = [upgraded_image(reader.shell)] * 5
+    brokers = "pods --selector app.kubernetes.io/instance=main"
+    reader.default.wait_for(brokers, "are upgraded", lambda pods: [pod["spec"]["containers"][0]["image"] for pod in pods["items"]] == upgraded, DEADLINE_S)
+    reader.wait_ready(["brokerclusters"])
     assert reader.default.kubectl("exec main-broker-1 -- millrace consume orders --from-beginning --count 1000").count("\n") == 1000
