@@ -13,7 +13,16 @@ from pathlib import Path
 
 import compare
 import wire
-from command_case import PYTHON, ROUND_TRIP_MS, Broker, Case, Run, Took, delaying_proxy, timed
+from command_case import (
+    PYTHON,
+    ROUND_TRIP_MS,
+    Broker,
+    Case,
+    Run,
+    Took,
+    delaying_proxy,
+    timed,
+)
 
 TOPICS, GROUPS, MANIFESTS = 500, 100, 200
 DISTANT = f"round trip of {ROUND_TRIP_MS} ms"

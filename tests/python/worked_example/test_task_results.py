@@ -198,6 +198,20 @@ for id in ["{failed}", "{waiting}"]:
     assert column(shop, "status") == ["READY"]
 
 
+def test_a_task_that_changes_its_database_session_runs_once(shop):
+    shop.add_module("""
+from shop.tasks import *
+@task
+def switch():
+    note("ran", name="switch")
+    django.db.connection.cursor().execute("USE information_schema")
+""")
+    shop.shell("import added; added.switch.enqueue()")
+    shop.worker("--queue", "default")
+    wait_for_statuses(shop, "SUCCESSFUL")
+    assert len(shop.events()) == 1
+
+
 @pytest.mark.long
 def test_a_task_that_outlasts_its_database_connection_runs_once(shop):
     shop.env["DATABASE_OPTIONS"] = json.dumps({"CONN_MAX_AGE": None})

@@ -385,6 +385,35 @@ except RefusedError:
     assert [event["name"] for event in project.wait_for(1)] == ["small"]
 
 
+def test_a_short_outage_loses_one_task_of_a_transaction_and_is_raised_also_after_a_rollback(project):
+    lines = project.shell("""
+from django.db import transaction
+from millrace.queues import Client, UnavailableError
+def fail_once(*_):
+    Client.send_encoded = send
+    raise UnavailableError("the brokers are away")
+def begin_outage(task_result, **_):
+    if task_result.args[0] == "before":
+        Client.send_encoded = fail_once
+send = Client.send_encoded
+signals.task_enqueued.connect(begin_outage)
+try:
+    with transaction.atomic():
+        echo.enqueue("before")
+        with transaction.atomic():
+            transaction.set_rollback(True)
+        for name in ["lost", "second", "third"]:
+            echo.enqueue(name)
+except UnavailableError:
+    print("raised")
+""")
+    assert lines[-1] == "raised"
+    project.worker()
+    project.wait_for(3)
+    project.wait_until_finished()
+    assert sorted(event["name"] for event in project.events()) == ["before", "second", "third"]
+
+
 def test_a_project_must_name_its_prefix_and_runs_only_its_own_tasks(project):
     project.shell('echo.enqueue("of the first project")')
     del project.options["PREFIX"]

@@ -215,7 +215,9 @@ class MillraceBackend(BaseTaskBackend):
                 self._store([new])
             for alias in new.awaited:
                 connection = connections[alias]
-                batches.on_commit(connection, self, new, partial(self._committed, alias, connection.run_on_commit))
+                # A rollback to a savepoint replaces this list.
+                hooks = connection.run_on_commit
+                batches.on_commit(connection, (self, id(hooks)), new, partial(self._committed, alias, hooks))
         return result
 
     def _store(self, tasks: Sequence[_NewTask]) -> None:
@@ -250,8 +252,10 @@ class MillraceBackend(BaseTaskBackend):
                     # The cause may be only one of the records.
                     pending.extendleft([task] for task in reversed(batch))
                     continue
-                for task in batch:
-                    logger.exception("task %s %s may be lost, although its transaction is committed", task.result.task.module_path, task.result.id)
+                # Each task gets its own ENQUEUE_TIMEOUT, so that a short outage loses only the first.
+                first, *others = batch
+                pending.extendleft([others] if others else [])
+                logger.exception("task %s %s may be lost, although its transaction is committed", first.result.task.module_path, first.result.id)
                 # An exception drops the later hooks. Django is running this list, unless a rollback to a savepoint has replaced it.
                 hooks.append((set(), partial(fail, error), False))
 

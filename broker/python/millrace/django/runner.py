@@ -8,9 +8,8 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import copy_context
-from datetime import timedelta
 from typing import Any, TypeVar
 
 from django.core.cache import caches
@@ -27,7 +26,7 @@ from millrace.queues.worker import check_has_run
 
 T = TypeVar("T")
 DATABASE_PAUSES_SECONDS = (0, 1, 2)
-CONNECTION_REUSE_MAX = timedelta(seconds=1)
+CONNECTION_REUSE_SECONDS_MAX = 1
 
 logger = logging.getLogger("millrace")
 
@@ -68,14 +67,21 @@ class Runner:
             if self._backend.settings.RESULTS:
                 # Models can be imported only if their application is installed.
                 from millrace.django.results import store
+                from millrace.django.results.models import rows
 
                 if is_run(job, result.id):
                     _reconnecting(lambda: store.add_run(result))
                 if not _reconnecting(lambda: store.start(result, job)):
                     logger.info("task %s with id %r has succeeded, is cancelled or has a newer job, and does not run", result.task.module_path, result.id)
                     return
-            with tracing.processing(result, record):
-                self._run(result, record, is_last_attempt=job.attempt >= job.attempts_max)
+            with tracing.processing(result, record), ExitStack() as stack:
+                watch = _SessionWatch()
+                if self._backend.settings.RESULTS:
+                    # Django's `execute_wrapper` would remove the last wrapper instead, which a task may have added.
+                    wrappers = connections[rows().db].execute_wrappers
+                    wrappers.append(watch)
+                    stack.callback(wrappers.remove, watch)
+                self._run(result, record, watch, is_last_attempt=job.attempt >= job.attempts_max)
         finally:
             # A child that the task has forked must not close the connections of its parent.
             if os.getpid() == pid:
@@ -111,7 +117,7 @@ class Runner:
             worker_ids=[""] * (job.attempt - 1) + [self.worker_id],
         )
 
-    def _run(self, result: TaskResult[..., Any], record: dict[str, Any], *, is_last_attempt: bool) -> None:
+    def _run(self, result: TaskResult[..., Any], record: dict[str, Any], watch: _SessionWatch, *, is_last_attempt: bool) -> None:
         task, pid = result.task, os.getpid()
         # An error of a receiver is logged. It must not repeat a task that has succeeded.
         signals.task_started.send_robust(type(self._backend), task_result=result)
@@ -125,7 +131,7 @@ class Runner:
             is_final = is_last_attempt or isinstance(error, Reject)
             result.errors.append(task_error(error))
             try:
-                self._store(result, record, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
+                self._store(result, record, watch, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
             except Exception:
                 logger.exception("cannot store the failure of task %s with id %r", task.module_path, result.id)
             if is_final:
@@ -140,11 +146,11 @@ class Runner:
         except (TypeError, ValueError, RecursionError) as error:
             logger.warning("task %s has succeeded, but its return value is not JSON: %s", task.module_path, error)
         # If this fails, so does the attempt: an accepted job must have its result.
-        self._store(result, record, TaskResultStatus.SUCCESSFUL, value)
+        self._store(result, record, watch, TaskResultStatus.SUCCESSFUL, value)
         self._finish(result, TaskResultStatus.SUCCESSFUL)
         logger.debug("task %s with id %r has succeeded", task.module_path, result.id)
 
-    def _store(self, result: TaskResult[..., Any], record: dict[str, Any], status: TaskResultStatus, value: object = None) -> None:
+    def _store(self, result: TaskResult[..., Any], record: dict[str, Any], watch: _SessionWatch, status: TaskResultStatus, value: object = None) -> None:
         if not self._backend.settings.RESULTS:
             return
         from millrace.django.results import store
@@ -155,7 +161,7 @@ class Runner:
             logger.warning("the return value of task %s is not stored: %s", result.task.module_path, error)
             errors, value_json = [task_error(error)], "null"
         # The task may have left a transaction open, or have run for longer than the server keeps a connection.
-        if not _has_fresh_connections(result):
+        if not watch.is_untouched():
             _tidy_databases()
         # A job that a retry has replaced can still complete the task, but cannot fail it.
         selected = store.with_id(result.id) if status == TaskResultStatus.SUCCESSFUL else store.of_record(record)
@@ -191,12 +197,21 @@ def _reconnecting(write: Callable[[], T]) -> T:
     return write()
 
 
-def _has_fresh_connections(result: TaskResult[..., Any]) -> bool:
-    """Whether the end of a task can use the connection of its start. A new one takes longer than a short task."""
-    if result.last_attempted_at is None or timezone.now() - result.last_attempted_at > CONNECTION_REUSE_MAX:
-        return False
-    used = [database for database in connections.all(initialized_only=True) if database.connection is not None]
-    return all(database.autocommit and not database.errors_occurred for database in used)
+class _SessionWatch:
+    """Tells whether the end of a task can use the connection of its start. A new one takes longer than a short task."""
+
+    def __init__(self) -> None:
+        self._started, self._has_run_sql = time.monotonic(), False
+
+    def __call__(self, execute: Callable[..., T], *arguments: Any) -> T:
+        # Any statement can change the session, as SET ROLE does.
+        self._has_run_sql = True
+        return execute(*arguments)
+
+    def is_untouched(self) -> bool:
+        used = [database for database in connections.all(initialized_only=True) if database.connection is not None]
+        is_recent = time.monotonic() - self._started < CONNECTION_REUSE_SECONDS_MAX
+        return is_recent and not self._has_run_sql and all(database.autocommit and not database.errors_occurred for database in used)
 
 
 def _tidy_databases() -> None:
