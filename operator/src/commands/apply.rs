@@ -24,7 +24,6 @@ use crate::controllers::topic::status::REASSIGNING;
 use crate::kafka::connect::connect;
 use crate::kafka::monitor::ClusterMonitor;
 use crate::model::conditions::RESTORING;
-use crate::model::printable::printable;
 use crate::model::problem::error_text;
 
 const SERVERS_VARIABLE: &str = "MILLRACE_BOOTSTRAP_SERVER";
@@ -245,8 +244,8 @@ fn table(rows: &[Row], color: bool) -> String {
     for row in rows {
         let (text, foreground) = if row.is_ready { ("yes", Color::Green) } else { ("no", Color::Yellow) };
         let ready = if color { Cell::new(text).fg(foreground) } else { Cell::new(text) };
-        let [kind, name, reason, detail] =
-            [row.kind, &row.name, &row.reason, &row.detail].map(|text| Cell::new(printable(text)));
+        let [kind, name, reason, detail] = [row.kind, &row.name, &row.reason, &row.detail]
+            .map(|text| Cell::new(millrace_client::escape::visible(text)));
         table.add_row([kind, name, ready, reason, detail]);
     }
     for column in table.column_iter_mut() {

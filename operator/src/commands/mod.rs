@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
-use crate::model::printable::{PrintableFields, printable};
+use crate::model::printable::PrintableFields;
 
 /// Runs Millrace clusters, topics and consumer groups on Kubernetes.
 #[derive(Debug, Parser)]
@@ -127,7 +127,7 @@ fn print(mut out: impl Write, text: &str) -> io::Result<()> {
 
 /// Prints one line to standard error.
 fn print_error(text: &str) {
-    let _ = print(io::stderr(), &(printable(text) + "\n"));
+    let _ = print(io::stderr(), &format!("{}\n", millrace_client::escape::visible(text)));
 }
 
 impl Logging {

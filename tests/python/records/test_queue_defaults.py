@@ -216,3 +216,8 @@ def test_workers_that_start_together_on_three_brokers_run_each_job_once(cluster:
     workers = [cluster.start("consume crowd --queue crowd --until-end --exec 'echo $(cat) >>crowd.txt'") for _ in range(4)]
     assert [worker.wait(120) for worker in workers] == [0] * 4, [worker.log_tail() for worker in workers]
     assert sorted((cluster.directory / "crowd.txt").read_text().split()) == [f"{partition}-{job}" for partition in range(3) for job in JOBS]
+
+
+def test_a_hint_quotes_the_name_of_a_queue(shop: Shop) -> None:
+    refused = shop.run("consume mails --queue 'mail workers' --from earliest", status=2)
+    assert "millrace groups reset 'mail workers' --queue --topic mails --to earliest" in refused.stderr

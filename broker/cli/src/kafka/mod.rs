@@ -216,7 +216,7 @@ fn topic_pattern(text: &str) -> Result<Regex, String> {
 fn report(failure: &Failure, io: &mut Io) {
     let hint = failure.hint.as_ref().map_or(String::new(), |hint| format!(" ({hint})"));
     if !failure.message.is_empty() {
-        io.error_line(format!("error: {}{hint}", failure.message));
+        io.error_line(format!("error: {}{hint}", millrace_client::escape::visible(&failure.message)));
     }
 }
 
@@ -238,7 +238,7 @@ struct ClientArgs {
 impl ClientArgs {
     /// The client settings: the file, then `--command-property`, then `--bootstrap-server`.
     fn properties(&self) -> Result<Properties, Failure> {
-        let mut properties = properties::load(self.command_config.as_deref())?;
+        let mut properties = properties::load_for_client(self.command_config.as_deref())?;
         properties.extend(self.command_property.iter().cloned());
         let servers = self.bootstrap_server.clone();
         properties.extend(servers.map(|servers| ("bootstrap.servers".to_owned(), servers)));

@@ -43,7 +43,7 @@ pub(crate) struct ConnectionArgs {
 impl ConnectionArgs {
     /// The client settings with the brokers, and the profile that they come from.
     pub(crate) fn resolve(&self) -> Result<(Properties, Option<Profile>), Failure> {
-        let mut properties = properties::load(self.command_config.as_deref())?;
+        let mut properties = properties::load_for_client(self.command_config.as_deref())?;
         properties.extend(self.properties.iter().cloned());
         let profile = self.profile_name(properties.contains_key(SERVERS))?;
         let profile = profile.map(|name| ProfileStore::of_user()?.load(&name)).transpose()?;

@@ -20,7 +20,12 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
     Ok(properties.into_iter().map(|(_, key, value)| (key, value)).collect())
 }
 
-/// Applies `config.providers` to the settings of a client, and leaves out those of other clients.
+/// As [`load`], without the settings that the file has for other clients.
+pub(crate) fn load_for_client(path: Option<&Path>) -> Result<Properties, Failure> {
+    Ok(load(path)?.into_iter().filter(|(key, _)| !is_for_other_client(key)).collect())
+}
+
+/// Applies `config.providers` to the settings of a client. Those of other clients stay as they are, for a warning.
 pub(crate) fn without_placeholders(properties: Properties) -> Result<Properties, Failure> {
     let (declarations, others): (Properties, Properties) =
         properties.into_iter().partition(|(key, _)| providers::is_declaration(key));
@@ -28,9 +33,10 @@ pub(crate) fn without_placeholders(properties: Properties) -> Result<Properties,
     let providers = Providers::new(declarations, &variable);
     let resolve = |(key, value): (String, String)| match providers.resolve(&value) {
         Ok(value) => Ok((key, value)),
+        Err(_) if is_for_other_client(&key) => Ok((key, value)),
         Err(reason) => Err(Failure::usage(format!("{}: {reason}", secrets::only_key(&key)))),
     };
-    others.into_iter().filter(|(key, _)| !is_for_other_client(key)).map(resolve).collect()
+    others.into_iter().map(resolve).collect()
 }
 
 /// The text of a `.properties` file. It is ASCII, so that Java reads the same values.
@@ -79,8 +85,11 @@ mod tests {
         let text = "bootstrap.servers=a:1\nconfig.providers=vault\nssl.endpoint.identification.algorithm=https\n\
                     producer.ssl.endpoint.identification.algorithm=https\nconsumer.sasl.jaas.config=${vault:kafka:login}\n\
                     admin.retries=1\nrestore.consumer.max.poll.records=1";
-        let properties = file::parse(text).unwrap().into_iter().map(|(_, key, value)| (key, value));
-        let own = without_placeholders(properties.collect()).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let own = without_placeholders(load_for_client(Some(file.path())).unwrap()).unwrap();
+        let typed = Properties::from([("producer.acks".to_owned(), "all".to_owned())]);
+        assert_eq!(without_placeholders(typed.clone()).unwrap(), typed, "an argument gets a warning");
         assert_eq!(
             Vec::from_iter(own.keys()),
             ["bootstrap.servers", "ssl.endpoint.identification.algorithm"]

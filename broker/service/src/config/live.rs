@@ -86,7 +86,10 @@ impl LiveConfig {
         warnings.extend(config.listener_warnings(config.properties.keys()));
         warnings.extend(super::tls::warnings(&config));
         warnings.extend(super::exposure::warnings(&config));
-        warnings.extend(layers.settings.lost_protections(config.cluster.quorum.voters.len()));
+        // Only voters with both roles tell the number of brokers.
+        let quorum = &config.cluster.quorum;
+        let brokers = if config.cluster.is_broker && quorum.is_voter { quorum.voters.len() } else { 1 };
+        warnings.extend(layers.settings.lost_protections(brokers));
         warnings.extend(config.groups.consumer.warnings());
         if config.cluster.ignores_zookeeper {
             warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));

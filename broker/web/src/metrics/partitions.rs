@@ -178,6 +178,10 @@ pub(super) fn write_metrics(
         if !is_internal_topic(&topic.name) {
             for (index, partition) in topic.partitions.iter().filter(|(_, partition)| is_reported(partition))
             {
+                // Until its replica is open, a new partition has no series of a leader, and would look offline.
+                if partition.leader == node_id && partitions.replica(&*topic.name, *index).is_err() {
+                    continue;
+                }
                 let labels = Labels::new(&[("topic", &topic.name), ("partition", index)]);
                 metadata.push((labels, METADATA_FAMILIES.map(|(_, _, value)| value(partition))));
             }

@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use millrace_crds::{BrokerClusterSpec, Scalar};
 use millrace_metadata::config::{
-    BrokerKey, ConfigMap, classify_broker_key, is_disabled, is_mirror_key, lost_protection,
+    BrokerKey, ConfigMap, classify_broker_key, is_disabled, is_mirror_key, lost_protection, topic_def,
     validate_topic_configs,
 };
 use serde_json::{Map, Value, json};
@@ -55,7 +55,11 @@ pub(super) fn of_brokers(kafka: &mut Source<'_>, has_security: bool, is_takeover
 /// Notes each converted config that gives up a protection of Millrace's defaults.
 pub(super) fn note_lost_protections(source: &mut Source<'_>, path: &str, configs: &Value, brokers: usize) {
     for (name, value) in configs.as_object().into_iter().flatten() {
-        if let Some(loss) = lost_protection(name, &text(value), brokers) {
+        // A topic's config gives up the same as its default on the brokers.
+        let key = topic_def(name)
+            .and_then(|def| def.synonyms.first())
+            .map_or(name.as_str(), |synonym| synonym.name);
+        if let Some(loss) = lost_protection(key, &text(value), brokers) {
             source.note(&format!("{path}.{name}"), format!("the value {} {loss}", text(value)));
         }
     }
@@ -65,7 +69,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-pub(super) fn of_topic(topic: &mut Source<'_>) -> Value {
+pub(super) fn of_topic(topic: &mut Source<'_>, replicas: usize) -> Value {
     let configs = convert(topic, "spec.config", |name, value| {
         if is_mirror_key(name) {
             return Some("only millrace mirror sets it".to_owned());
@@ -74,7 +78,7 @@ pub(super) fn of_topic(topic: &mut Source<'_>) -> Value {
             .err()
             .map(|error| error.to_string())
     });
-    note_lost_protections(topic, "spec.config", &configs, 1);
+    note_lost_protections(topic, "spec.config", &configs, replicas);
     configs
 }
 

@@ -71,6 +71,15 @@ fn each_protection_that_a_config_turns_off_has_a_note() {
     result.assert_remark("spec.kafka.config.log.flush.interval.messages", "a power failure can lose");
     result.assert_remark("spec.kafka.config.log.retention.hours", "also if a group has not read them");
     result.assert_remark("spec.kafka.config.min.insync.replicas", "only one broker");
+
+    let topic = member(
+        "KafkaTopic",
+        "orders",
+        "replicas: 3, config: {retention.ms: 7200000, min.insync.replicas: 1}",
+    );
+    let result = converted(&(kafka(PLAIN, "") + &topic));
+    result.assert_remark("spec.config.retention.ms", "also if a group has not read them");
+    result.assert_remark("spec.config.min.insync.replicas", "only one broker");
 }
 
 #[test]

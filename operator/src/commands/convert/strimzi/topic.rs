@@ -20,12 +20,14 @@ pub(super) fn convert(topic: &mut Source<'_>, input: &Input<'_>) -> Option<Value
         topic.reject(Severity::Note, "spec", "skipped: the topic belongs to Kafka or Strimzi itself");
         return None;
     }
+    let replicas = topic.take("spec.replicas");
+    let configs = configs::of_topic(topic, replicas.as_u64().unwrap_or(0) as usize);
     let spec = json!({
         "clusterRef": input.cluster_ref(topic),
         "topicName": topic.take("spec.topicName"),
         "partitions": topic.take("spec.partitions"),
-        "replicationFactor": topic.take("spec.replicas"),
-        "config": unless_empty(configs::of_topic(topic)),
+        "replicationFactor": replicas,
+        "config": unless_empty(configs),
     });
     Some(topic.resource("Topic", spec))
 }
