@@ -19,7 +19,7 @@ pub(super) struct Observed<'a> {
     pub current: Option<&'a TopicObservation>,
     /// The deleted Topic that last managed a topic of this name.
     pub predecessor: Option<&'a (ObjectKey, TopicStatus)>,
-    /// The creator of `current` in the cluster's records. It is ignored if [`shows_creation`].
+    /// The creator of `current` in the cluster's records. Only needed if [`needs_record`].
     pub recorded: Option<&'a str>,
 }
 
@@ -34,6 +34,16 @@ pub(super) struct Ownership {
     /// Is written before a missing topic is created or restored.
     pub before_creation: Option<TopicStatus>,
     pub origin: TopicOrigin,
+}
+
+/// Whether the plan depends on the cluster's records, because neither the status nor the predecessor shows that this namespace has
+/// created the topic.
+pub(super) fn needs_record(observed: &Observed<'_>) -> bool {
+    observed.current.is_some_and(|current| {
+        let mut status = observed.status.clone();
+        take_over(&mut status, observed, &current.id);
+        !shows_creation(&status, &current.id, observed.namespace)
+    })
 }
 
 pub(super) fn plan(observed: &Observed<'_>) -> Result<Ownership, Problem> {
@@ -84,7 +94,7 @@ fn take_over(status: &mut TopicStatus, observed: &Observed<'_>, id: &str) -> Opt
 }
 
 /// Whether the status shows that `namespace` has created the topic with this `id`.
-pub(super) fn shows_creation(status: &TopicStatus, id: &str, namespace: &str) -> bool {
+fn shows_creation(status: &TopicStatus, id: &str, namespace: &str) -> bool {
     status.topic_id.as_deref() == Some(id) && creator(status, namespace) == Some(namespace)
 }
 
@@ -202,9 +212,9 @@ mod tests {
         let (new, current) = (TopicStatus::default(), topic("a"));
         let after = |namespace, id| {
             let predecessor = (ObjectKey::new(namespace, "old"), created(id));
-            let ownership =
-                plan(&Observed { predecessor: Some(&predecessor), ..observed(&new, Some(&current)) })
-                    .unwrap();
+            let observed = Observed { predecessor: Some(&predecessor), ..observed(&new, Some(&current)) };
+            let ownership = plan(&observed).unwrap();
+            assert_eq!(needs_record(&observed), !ownership.is_creator);
             (ownership.taken_over.is_some(), ownership.origin, ownership.is_creator)
         };
         assert_eq!(after("shop", "a"), (true, Created, true));

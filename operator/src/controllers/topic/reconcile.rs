@@ -11,7 +11,7 @@ use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::apply::apply;
-use super::ownership::{self, Observed, creator, shows_creation};
+use super::ownership::{self, Observed, creator};
 use super::report::{Report, report};
 use super::status::StatusInput;
 use super::validate::{ValidatedTopic, topic_name, validate};
@@ -177,16 +177,17 @@ impl EntityReconciler<'_, Topic> {
         current: Option<&TopicObservation>,
     ) -> Result<Option<TopicOrigin>, ReconcileError> {
         let predecessor = self.controller.predecessor(&self.object.entity());
-        let recorded = self.recorded_creator(admin, current).await?;
-        let ownership = ownership::plan(&Observed {
+        let observed = Observed {
             name: &topic.name,
             namespace: &self.key.namespace,
             has_source: topic.restore_from.is_some(),
             status: &self.status,
             current,
             predecessor: predecessor.as_ref(),
-            recorded: recorded.as_deref(),
-        })?;
+            recorded: None,
+        };
+        let recorded = self.recorded_creator(admin, &observed).await?;
+        let ownership = ownership::plan(&Observed { recorded: recorded.as_deref(), ..observed })?;
 
         self.update_status(ownership.status).await?;
         if let Some(note) = ownership.taken_over {
@@ -209,16 +210,16 @@ impl EntityReconciler<'_, Topic> {
         (is_secured && cluster.namespace != self.key.namespace).then_some(cluster)
     }
 
-    /// The namespace that has created the topic according to the cluster's records, unless the status already shows it.
+    /// The namespace that has created the topic according to the cluster's records, if the plan needs it.
     async fn recorded_creator(
         &self,
         admin: &Admin,
-        current: Option<&TopicObservation>,
+        observed: &Observed<'_>,
     ) -> Result<Option<String>, ReconcileError> {
-        let current = current.filter(|topic| !shows_creation(&self.status, &topic.id, &self.key.namespace));
+        let current = observed.current.filter(|_| ownership::needs_record(observed));
         let (Some(current), Some(cluster)) = (current, self.restricting_cluster()) else { return Ok(None) };
         match self.context.topic_creators.get(&self.context.client, &cluster, &current.id).await? {
-            None => Ok(creators::of_restored(admin, &self.object.entity().name, current).await?),
+            None => Ok(creators::of_restored(admin, observed.name, current).await?),
             recorded => Ok(recorded),
         }
     }
