@@ -72,6 +72,6 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata:
   name: payments
-spec:
-  # No `partitions` here: the mirror follows its source. It also gets the source's retention and compaction, unless
-  # `config` has other values.
+# No `partitions` here: the mirror follows its source. It also gets the source's retention and compaction, unless
+# `config` has other values.
+spec: {}
