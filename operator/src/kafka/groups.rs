@@ -24,6 +24,7 @@ pub(crate) use configs::{alter_configs, configs};
 pub(crate) use observation::ShareSupport;
 pub(crate) use observation::{
     DEAD, DeadLetterTopic, GroupObservation, GroupQuery, NextRecord, Position, STABLE, ShareState,
+    StartedJobs,
 };
 use share::ShareGroups;
 pub(crate) use share::set_start_offsets;

@@ -288,8 +288,9 @@ fn the_jobs_that_a_worker_holds_are_started(cluster: &Fixture) {
     cluster.create("held", 1);
     cluster.produce("held", 0, 3);
     set_up(cluster, &holders, &context);
-    let started =
-        |seen: GroupObservation| seen.share.map(|share| (share.started_jobs, share.has_http_workers));
+    let started = |seen: GroupObservation| {
+        seen.share.map(|share| (share.started_jobs.map(|jobs| jobs.running), share.has_http_workers))
+    };
     assert_eq!(started(until_lag(cluster, &holders, 3)), Some((Some(0), false)));
 
     let config = ShareConsumerConfig::new(&cluster.servers, "holders");

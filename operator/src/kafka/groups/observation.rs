@@ -86,10 +86,18 @@ pub(crate) struct ShareSupport {
     pub dead_letter_prefix: String,
     /// `None` if the query names no dead-letter topic.
     pub dead_letters: Option<DeadLetterTopic>,
-    /// The jobs that run, or pause before a retry; `None` unless all brokers report them.
-    pub started_jobs: Option<i64>,
+    /// `None` unless all brokers report them.
+    pub started_jobs: Option<StartedJobs>,
     /// Such workers are no members. Each broker joins once for all of them.
     pub has_http_workers: bool,
+}
+
+/// The unfinished jobs of a queue that were delivered at least once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct StartedJobs {
+    pub running: i64,
+    /// They wait for a further attempt, with or without a pause.
+    pub retrying: i64,
 }
 
 /// Whether the brokers can write dead letters to a topic (KIP-1191).

@@ -13,7 +13,9 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
 use millrace_protocol::messages::group_topics::GroupTopic;
 
-use super::observation::{DeadLetterTopic, GroupObservation, GroupQuery, ShareState, ShareSupport};
+use super::observation::{
+    DeadLetterTopic, GroupObservation, GroupQuery, ShareState, ShareSupport, StartedJobs,
+};
 use super::{Descriptions, Found, PartitionCounts, found, ids, observation, result_of};
 use crate::kafka::configs::Configs;
 use crate::kafka::topics::{self, single_result};
@@ -39,7 +41,7 @@ pub(super) struct ShareGroups {
     /// `None` for a topic that does not exist.
     dead_letter_topics: BTreeMap<String, Result<Option<Configs>, ClientError>>,
     endangered: BTreeMap<String, Vec<GroupTopic>>,
-    started_jobs: Option<BTreeMap<String, i64>>,
+    started_jobs: Option<BTreeMap<String, StartedJobs>>,
 }
 
 impl ShareGroups {
@@ -90,11 +92,11 @@ impl ShareGroups {
             (partition.clone(), offset.clone().map(|offset| offset.start_offset.map(CommittedOffset::at)))
         });
         let started_jobs =
-            self.started_jobs.as_ref().map(|jobs| jobs.get(&query.group).copied().unwrap_or(0));
+            self.started_jobs.as_ref().map(|jobs| jobs.get(&query.group).copied().unwrap_or_default());
         let members = group.description().map_or(&[][..], |group| &group.members);
         // A broker leaves the group while all of its HTTP workers run a job.
         let has_http_workers = members.iter().any(|member| member.client_id == HTTP_CLIENT)
-            || members.is_empty() && started_jobs > Some(0);
+            || members.is_empty() && started_jobs.is_some_and(|jobs| jobs.running > 0);
 
         let mut seen = observation(query, group, starts.collect(), counts);
         for (partition, position) in &mut seen.positions {
@@ -162,17 +164,18 @@ async fn endangered_topics(admin: &Admin, ids: Vec<String>) -> BTreeMap<String, 
     queues
 }
 
-/// By queue: the jobs that run, or pause before a retry. `None` unless all brokers report them, which Kafka does not.
-async fn started_jobs(admin: &Admin) -> Option<BTreeMap<String, i64>> {
+/// By queue. `None` unless all brokers report them, which Kafka does not.
+async fn started_jobs(admin: &Admin) -> Option<BTreeMap<String, StartedJobs>> {
     let brokers = admin.describe_cluster().await.ok()?.brokers;
     let request = DescribeShareGroupOffsetsRequest { include_jobs: true, ..Default::default() };
     let requests =
         brokers.iter().map(|broker| admin.client().send(Target::Broker(broker.id), request.clone()));
     let reports = try_join_all(requests).await.ok()?;
 
-    let mut queues = BTreeMap::new();
+    let mut queues = BTreeMap::<String, StartedJobs>::new();
     for jobs in reports.iter().flat_map(|report| &report.active_jobs) {
-        *queues.entry(jobs.group_id.clone()).or_default() += jobs.running + jobs.retrying;
+        let sum = queues.entry(jobs.group_id.clone()).or_default();
+        (sum.running, sum.retrying) = (sum.running + jobs.running, sum.retrying + jobs.retrying);
     }
     reports.iter().all(|report| report.has_jobs).then_some(queues)
 }

@@ -80,6 +80,8 @@ pub(super) struct RateRule {
     /// When the replicas were requested that have yet to join, and how long the previous ones have taken.
     requested_at: Option<Instant>,
     start_time: Duration,
+    /// Since when replicas have been missing, across all requests.
+    short_since: Option<Instant>,
     /// Whether a replica was added because of a long poll. A member that hangs or commits rarely looks the same, so only a commit
     /// during a backlog resets this flag.
     has_grown_for_poll: bool,
@@ -94,6 +96,7 @@ impl RateRule {
             self.changed_at = Some(now);
             self.replicas = replicas;
         }
+        self.short_since = self.short_since.or(Some(now)).filter(|_| joined < replicas);
         if let Some(requested_at) = self.requested_at.take_if(|_| joined >= replicas) {
             self.start_time = now - requested_at;
         }
@@ -201,7 +204,9 @@ impl RateRule {
         let Sizing { target, group, measurements, now, .. } = *sizing;
         // Otherwise a lag can also mean that the members commit rarely, or that a partition has stalled.
         let is_waking = self.replicas == 0 || group.members == 0 && self.is_settling(now);
-        let lag = (is_waking || sizing.is_measured_queue()).then(|| measurements.lag());
+        // If pods crash or cannot be scheduled, more of them would not reduce the lag either.
+        let do_pods_start = self.short_since.is_none_or(|since| now - since < SETTLING);
+        let lag = (do_pods_start && (is_waking || sizing.is_measured_queue())).then(|| measurements.lag());
         let risen = measurements.risen_write_rate();
 
         let speed = capacity * f64::from(self.replicas.saturating_mul(sizing.per_pod));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use millrace_client::TopicPartition;
 
-use crate::kafka::groups::{GroupObservation, Position, STABLE};
+use crate::kafka::groups::{GroupObservation, Position, STABLE, StartedJobs};
 use crate::kafka::monitor::WriteRates;
 use crate::kafka::topics::count;
 
@@ -164,6 +164,10 @@ pub(super) struct Measurements {
     recent_writes: Samples,
     /// The workers of a queue, which share one assignment.
     workers: Option<i32>,
+    /// The last report of all brokers. One that fails must not turn running jobs into a backlog.
+    started_jobs: Option<StartedJobs>,
+    /// The first unfinished job in each partition of a queue.
+    start_offsets: BTreeMap<TopicPartition, i64>,
     /// The records that each member has committed since its backlog began, by its assignment.
     commits: BTreeMap<Vec<TopicPartition>, Samples>,
     /// The records that each member has committed in each of its topics, with or without a backlog.
@@ -192,11 +196,7 @@ impl Measurements {
             self.grown_at = Some(now);
         }
 
-        let workers = group.share.as_ref().map(|_| group.members);
-        if std::mem::replace(&mut self.workers, workers) != workers {
-            self.forget_members();
-        }
-
+        self.sample_queue(group);
         let group = &*pooled(group);
         self.sample_partitions(group, now);
         if self.recent_writes.0.back().is_none_or(|(at, _)| now - *at >= RISE_INTERVAL_MIN) {
@@ -210,6 +210,32 @@ impl Measurements {
     pub(super) fn forget_members(&mut self) {
         self.commits.clear();
         self.reads.clear();
+    }
+
+    fn sample_queue(&mut self, group: &GroupObservation) {
+        let Some(share) = &group.share else { return };
+        self.started_jobs = share.started_jobs.or(self.started_jobs);
+
+        // Jobs that retention has deleted look finished.
+        let was_overtaken = group.counted().any(|(partition, position)| {
+            self.start_offsets.get(partition).is_some_and(|offset| *offset < position.start)
+        });
+        let offsets = group
+            .counted()
+            .filter_map(|(partition, position)| Some((partition.clone(), position.committed?)));
+        self.start_offsets = offsets.collect();
+        if self.workers.replace(group.members) != Some(group.members) || was_overtaken {
+            self.forget_members();
+        }
+    }
+
+    /// The unfinished jobs that do not wait for a worker. Apache Kafka reports none, so each worker counts as having one.
+    fn jobs_not_waiting(&self) -> i64 {
+        let Some(workers) = self.workers.map(i64::from) else { return 0 };
+        let StartedJobs { running, retrying } =
+            self.started_jobs.unwrap_or(StartedJobs { running: workers, retrying: 0 });
+        // The brokers do not say which retries pause, but an idle worker would have taken the others.
+        if running < workers.max(1) { running + retrying } else { running }
     }
 
     fn sample_partitions(&mut self, group: &GroupObservation, now: Instant) {
@@ -241,9 +267,7 @@ impl Measurements {
                 self.committed_at = Some(now);
             }
 
-            // Apache Kafka does not report the started jobs, so each worker counts as having one.
-            load.started =
-                group.share.as_ref().map_or(0, |share| share.started_jobs.unwrap_or(group.members.into()));
+            load.started = self.jobs_not_waiting();
             self.written = self.written.saturating_add(end - load.ends.last().unwrap_or(end));
             load.ends.push(now, end, WRITE_WINDOW);
             if next + load.started >= load.awaited.1 {

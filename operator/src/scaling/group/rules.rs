@@ -3,7 +3,7 @@
 use millrace_client::TopicPartition;
 
 use super::*;
-use crate::kafka::groups::{Position, ShareSupport};
+use crate::kafka::groups::{Position, ShareSupport, StartedJobs};
 
 const STEP_SECONDS: i64 = 10;
 const REBALANCING: &str = "PreparingRebalance";
@@ -33,6 +33,19 @@ impl Run {
         let spec =
             GroupAutoscaling { target_seconds: Some(60), max_replicas: 8, ..GroupAutoscaling::default() };
         Self { memory: Recommendations::default(), spec, group, replicas, now: Instant::now() }
+    }
+
+    /// A queue whose workers are known to finish 2 jobs per second each. It may have 100.
+    fn queue(workers: i32, unfinished: i64, running: i64, retrying: i64) -> Self {
+        let mut run = Self::new(workers, 1, unfinished);
+        run.share().started_jobs = Some(StartedJobs { running, retrying });
+        run.memory.for_target.capacity = Capacity::resume(Some(2.0), &ScalingStatus::default(), run.now);
+        run.spec.max_replicas = 100;
+        run
+    }
+
+    fn share(&mut self) -> &mut ShareSupport {
+        self.group.share.get_or_insert_default()
     }
 
     /// The rates are records per second in each partition.
@@ -183,9 +196,8 @@ fn a_capacity_is_outdated_by_what_members_have_read_and_not_by_what_is_written()
 #[test]
 fn a_queue_names_the_setting_that_limits_its_workers() {
     let message = |members_max| {
-        let mut run = Run::new(8, 1, 0);
-        run.group.share =
-            Some(ShareSupport { members_max, started_jobs: Some(8), ..ShareSupport::default() });
+        let mut run = Run::queue(8, 0, 8, 0);
+        run.share().members_max = members_max;
         run.spec.max_replicas = if members_max.is_some() { 50 } else { 8 };
         run.pass(170, 40, 16).message()
     };
@@ -194,6 +206,28 @@ fn a_queue_names_the_setting_that_limits_its_workers() {
     let messages = [message(None), message(Some(8))];
     assert!(messages.iter().all(|message| message.starts_with(load)), "{messages:?}");
     assert!(messages[0].ends_with("maxReplicas is 8") && messages[1].ends_with("group.share.max.size is 8"));
+}
+
+#[test]
+fn retries_add_workers_only_if_all_workers_are_busy() {
+    let wanted = |running| Run::queue(2, 600 + running, running, 600).pass(10, 0, 0).memory.wanted;
+    assert_eq!((wanted(1), wanted(2)), (2, 5));
+}
+
+#[test]
+fn running_jobs_become_no_backlog_when_a_broker_gives_no_report() {
+    let mut run = Run::queue(2, 600, 600, 0);
+    run.pass(10, 0, 0).share().started_jobs = None;
+    assert_eq!(run.pass(100, 0, 0).memory.wanted, 2);
+}
+
+#[test]
+fn deleted_jobs_do_not_raise_the_capacity() {
+    let mut run = Run::queue(2, 100_000, 2, 0);
+    for position in run.pass(60, 0, 4).group.positions.values_mut() {
+        (position.start, position.committed) = (50_000, Some(50_000));
+    }
+    assert_eq!(run.pass(60, 0, 4).memory.capacity(None), Some(2.0));
 }
 
 #[test]

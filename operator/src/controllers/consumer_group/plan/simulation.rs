@@ -9,7 +9,7 @@ use millrace_client::TopicPartition;
 use millrace_crds::GroupAutoscaling;
 
 use super::tests::Operator;
-use crate::kafka::groups::{GroupObservation, Position, STABLE, ShareState, ShareSupport};
+use crate::kafka::groups::{GroupObservation, Position, STABLE, ShareState, ShareSupport, StartedJobs};
 
 const MINUTE: u32 = 60;
 const HOUR: u32 = 3600;
@@ -284,7 +284,7 @@ impl Simulation {
             let jobs = &self.partitions[0];
             let unfinished = ShareState::Exists(Some(jobs.end as i64 - jobs.committed));
             group.positions.values_mut().for_each(|position| position.share = Some(unfinished));
-            let started_jobs = Some(jobs.read as i64 - jobs.committed);
+            let started_jobs = Some(StartedJobs { running: jobs.read as i64 - jobs.committed, retrying: 0 });
             group.share = Some(ShareSupport { started_jobs, ..ShareSupport::default() });
             group.state = STABLE.into();
         } else if self.second >= self.stable_at && self.shows_assignments {
@@ -552,7 +552,8 @@ mod long {
             (sum(outcomes(Rule::LagPerReplica, 12, 20)), outcomes(Rule::TargetSeconds, 12, 20));
         let total = sum(by_rate);
         assert!(total.changes <= 1460 && avoidable_late_minutes(by_rate) <= 137);
-        assert!(total.replica_seconds <= by_lag.replica_seconds && total.late_seconds <= by_lag.late_seconds);
+        assert!(total.late_seconds / MINUTE <= 1700 && total.replica_seconds / HOUR <= 8750);
+        assert!(by_lag.late_seconds / MINUTE <= 9000 && total.changes * 5 <= by_lag.changes);
     }
 
     #[test]

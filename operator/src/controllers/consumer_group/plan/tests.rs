@@ -9,7 +9,7 @@ use millrace_protocol::messages::group_topics::{GroupTopic, OffsetRange, TopicVe
 
 use super::*;
 use crate::controllers::consumer_group::validate::validate;
-use crate::kafka::groups::{DEAD, DeadLetterTopic, NextRecord, Position, STABLE, ShareSupport};
+use crate::kafka::groups::{DEAD, DeadLetterTopic, NextRecord, Position, STABLE, ShareSupport, StartedJobs};
 use crate::model::conditions::{
     KEEPING_UP, READY, RECORDS_LOST, START_KNOWN, TOO_FEW_PARTITIONS, condition, find,
 };
@@ -581,8 +581,11 @@ fn a_queue_with_http_workers_is_measured_for_each_pod() {
     let scaling = "autoscaling: {targetRef: {name: app}, minReplicas: 4, maxReplicas: 4, targetSeconds: 60}";
     let mut operator = Operator::parse(&format!("topics: [t], type: Share, {scaling}"));
     let mut seen = GroupObservation { members: 1, ..case(4, 500).seen };
-    seen.share =
-        Some(ShareSupport { has_http_workers: true, started_jobs: Some(4), ..ShareSupport::default() });
+    seen.share = Some(ShareSupport {
+        has_http_workers: true,
+        started_jobs: Some(StartedJobs { running: 4, retrying: 0 }),
+        ..ShareSupport::default()
+    });
 
     // In each of the four partitions, two jobs are finished per second.
     for second in (0..60_u8).step_by(5) {

@@ -172,3 +172,14 @@ fn a_queue_with_an_old_capacity_is_measured_again_in_one_attempt() {
         assert!(outcome.changes <= 8 && sizes.contains(&workers), "{workers} workers after {outcome:?}");
     }
 }
+
+#[test]
+fn pods_that_never_join_are_not_multiplied() {
+    for kind in [Kind::Group(16), Kind::Queue] {
+        let mut group = measured(kind, QUICK_START, 0.0, 0);
+        group.start_seconds = 24 * HOUR;
+        group.run(2 * MINUTE, 3.0);
+        let changes = group.run(HOUR, 3.0).changes;
+        assert!(changes == 0 && group.members.len() <= 8, "{kind:?} has {} pods", group.members.len());
+    }
+}
