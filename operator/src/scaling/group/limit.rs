@@ -254,6 +254,11 @@ fn stays_late(target: Duration, member: &BusyMember) -> bool {
 
 /// The limit of a group whose member capacity is unknown. The message cannot say how many replicas the group needs.
 fn unmeasured(sizing: &Sizing<'_>, replicas: i32, max_replicas: i32) -> Option<Problem> {
+    // Further members are starting. Consumers that choose their partitions themselves never join.
+    if (1..replicas.saturating_mul(sizing.per_pod)).contains(&sizing.group.members) {
+        return None;
+    }
+
     let is_late = |load: &PartitionLoad| load.is_late_in_backlog(sizing.target, sizing.now);
     let partitions =
         sizing.group.partitions.filter(|_| sizing.measurements.partitions.values().any(is_late))?;

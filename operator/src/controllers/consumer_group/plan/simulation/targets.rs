@@ -179,7 +179,7 @@ fn pods_that_never_join_are_not_multiplied() {
         let mut group = measured(kind, QUICK_START, 0.0, 0);
         group.start_seconds = 24 * HOUR;
         group.run(2 * MINUTE, 3.0);
-        let changes = group.run(HOUR, 3.0).changes;
-        assert!(changes == 0 && group.members.len() <= 8, "{kind:?} has {} pods", group.members.len());
+        let (changes, pods) = (group.run(HOUR, 3.0).changes, group.members.len() as i32);
+        assert!(changes == 0 && pods < group.operator.spec().max_replicas, "{kind:?} has {pods} pods");
     }
 }
