@@ -112,7 +112,9 @@ impl Limit {
 
     fn find(&self, sizing: &Sizing<'_>, is_late: bool, replicas: i32, max_replicas: i32) -> Option<Problem> {
         let Sizing { group, target, now, .. } = *sizing;
-        let is_overloaded = sizing.busy.iter().any(|member| stays_late(target, member));
+        // A short measurement can make a member look too slow, so records must also have been seen to wait.
+        let is_overloaded = sizing.measurements.longest_recent_wait(now) > target / 2
+            && sizing.busy.iter().any(|member| stays_late(target, member));
 
         if (is_late || is_overloaded) && self.short_since.is_some_and(|since| now - since >= JOIN_TIMEOUT) {
             let message = format!(

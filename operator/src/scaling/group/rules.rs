@@ -201,8 +201,8 @@ fn a_queue_names_the_setting_that_limits_its_workers() {
         run.spec.max_replicas = if members_max.is_some() { 50 } else { 8 };
         run.pass(170, 40, 16).message()
     };
-    // The new jobs need 22.2 workers at 90 %, and the backlog needs 0.8 more for half an hour.
-    let load = "needs 24 replicas for 40 records/s at 2 records/s each";
+    // The new jobs need 22.2 workers at 90 %, and the backlog adds little if it may take half an hour.
+    let load = "needs 23 replicas for 40 records/s at 2 records/s each";
     let messages = [message(None), message(Some(8))];
     assert!(messages.iter().all(|message| message.starts_with(load)), "{messages:?}");
     assert!(messages[0].ends_with("maxReplicas is 8") && messages[1].ends_with("group.share.max.size is 8"));

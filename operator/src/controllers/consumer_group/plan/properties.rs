@@ -300,7 +300,9 @@ fn a_backlog_from_before_the_first_member_gets_members_as_soon_as_that_is_measur
     cluster.model.topics[0].write(1350.0, 0);
     let wait = cluster.run(8 * MINUTE);
     cluster.check(wait <= 180, &format!("records waited for {wait} s"));
-    expect!["75 s: Deployment app was scaled from 1 to 6: 0 records/s are written, a member reads 4.47 records/s, and 1188 records wait"].assert_eq(&cluster.log_from("from 1 to"));
+    expect![[r#"
+        60 s: Deployment app was scaled from 1 to 6: 0 records/s are written, a member reads 3.35 records/s, and 1255 records wait
+        375 s: Deployment app was scaled from 6 to 1: 0 records wait in 6 partitions"#]].assert_eq(&cluster.log_from("from 1 to"));
 }
 
 #[test]
@@ -344,15 +346,17 @@ fn a_topic_grows_for_its_group_and_both_say_why() {
     cluster.load(3.0);
     cluster.run(HOUR / 2);
     expect![[r#"
-        75 s: Deployment app was scaled from 1 to 2: 14.9 records/s are written, a member reads 4.47 records/s, and 960 records wait
-        75 s: needs 4 members for 14.9 records/s at 4.47 records/s each, but t has 2 partitions
-        105 s: 4 partitions are planned for 480 s
-        480 s: 4 partitions: 14.4 records/s are written, and a member of group readers reads 4.58 records/s
-        485 s: Deployment app was scaled from 2 to 4: 14.5 records/s are written, a member reads 4.75 records/s, and 3328 records wait
-        825 s: 6 partitions are planned for 920 s
-        835 s: t-0 has a backlog of 2666 records, and only one member can read it, at 4.75 records/s
-        920 s: 6 partitions: 16.3 records/s are written, and a member of group readers reads 4.6 records/s
-        925 s: Deployment app was scaled from 4 to 6: 16.3 records/s are written, a member reads 4.72 records/s, and 4879 records wait"#]].assert_eq(&cluster.log_from("from 1 to"));
+        60 s: Deployment app was scaled from 1 to 2: 15.1 records/s are written, a member reads 3.35 records/s, and 807 records wait
+        75 s: needs 4 members for 14.9 records/s at 4.53 records/s each, but t has 2 partitions
+        90 s: 4 partitions are planned for 465 s
+        465 s: 4 partitions: 14.1 records/s are written, and a member of group readers reads 4.74 records/s
+        470 s: Deployment app was scaled from 2 to 4: 14.2 records/s are written, a member reads 4.92 records/s, and 3056 records wait
+        810 s: 6 partitions are planned for 1110 s
+        820 s: t-0 has a backlog of 2560 records, and only one member can read it, at 4.91 records/s
+        1075 s: 6 partitions are planned for 1450 s
+        1345 s: 6 partitions are planned for 1720 s
+        1610 s: t-0 has a backlog of 2020 records, and only one member can read it, at 4.9 records/s
+        1615 s: 6 partitions are planned for 1990 s"#]].assert_eq(&cluster.log_from("from 1 to"));
 }
 
 #[test]
