@@ -209,11 +209,15 @@ impl Shard {
 
     /// Adds the partitions that a group without members reads from their start because they were empty, with the offsets that a
     /// Java consumer would have committed there. Kafka's tools reset only what a request for all offsets returns, so
-    /// `--to-latest --all-topics` would otherwise leave their records to the group.
-    pub fn add_empty_partitions(&self, image: &ClusterImage, response: &mut OffsetFetchResponseGroup) {
-        let id = &response.group_id;
+    /// `--to-latest --all-topics` would otherwise leave their records to the group. Returns their topic ids and numbers.
+    pub fn add_empty_partitions(
+        &self,
+        image: &ClusterImage,
+        response: &mut OffsetFetchResponseGroup,
+    ) -> Vec<(Uuid, i32)> {
+        let (id, mut added) = (&response.group_id, Vec::new());
         if !self.groups().get(id).is_some_and(AnyGroup::is_empty) {
-            return;
+            return added;
         }
 
         for topic in &mut response.topics {
@@ -226,10 +230,12 @@ impl Shard {
                 {
                     let partition = fetched_partition(index, None);
                     topic.partitions.push(OffsetFetchResponsePartitions { committed_offset, ..partition });
+                    added.push((positions.topic.id, index));
                 }
             }
             topic.partitions.sort_by_key(|partition| partition.partition_index);
         }
+        added
     }
 
     /// Adds the time of each commit, which Kafka's response lacks.

@@ -37,7 +37,7 @@ enum Content {
     /// Also for a topic that has never had a record.
     NoKeys,
     Keys,
-    /// Retention has deleted all records, which may have had keys.
+    /// Retention has deleted all records, which may have had keys. The markers of transactions may remain.
     Expired,
     /// The topic is compacted and has records.
     Compacted,
@@ -107,9 +107,6 @@ impl Service {
         let mut is_complete = logs.len() == ids.len();
         let was_written = logs.iter().any(|(_, offsets)| offsets.end > 0);
         logs.retain(|(_, offsets)| !offsets.is_empty());
-        if logs.is_empty() && was_written && is_complete {
-            return Ok(Content::Expired);
-        }
         if !logs.is_empty() && self.is_compacted(image, topic) {
             return Ok(Content::Compacted);
         }
@@ -123,12 +120,15 @@ impl Service {
                 Err(_) => Vec::new(),
             };
             is_complete &= !batches.is_empty();
-            has_records |= !batches.is_empty();
+            has_records |= batches.iter().any(|(batch, _)| !batch.header.attributes.is_control());
             if blocking::run(move || batches.iter().map(|(batch, _)| batch).any(Batch::has_keys)).await {
                 return Ok(Content::Keys);
             }
         }
-        if is_complete || has_records { Ok(Content::NoKeys) } else { Err(ErrorCode::LEADER_NOT_AVAILABLE) }
+        if !has_records && !is_complete {
+            return Err(ErrorCode::LEADER_NOT_AVAILABLE);
+        }
+        Ok(if was_written && !has_records { Content::Expired } else { Content::NoKeys })
     }
 
     fn own_readers(&self, topic: &str) -> DescribeGrowthResponse {

@@ -6,7 +6,9 @@ use millrace_tests::Millrace;
 use super::apply::row;
 use super::fixture::{Fixture, topic};
 use crate::controllers::topic::ValidatedTopic;
+use crate::controllers::topic::growth::standing_refusal;
 use crate::controllers::topic::validate::validate;
+use crate::model::problem::Problem;
 
 /// Applies a Topic, and returns its row.
 fn apply(cluster: &Fixture, name: &str, spec: &str) -> String {
@@ -103,6 +105,32 @@ fn only_the_waiver_of_spec_partitions_covers_a_join_and_none_a_compacted_topic()
         "partitions: 2, keepKeyOrder: {timeoutSeconds: 5, producerRefreshSeconds: 5}",
     );
     assert!(cluster.partitions("empty") == 1 && marked.contains("HasKeys"), "{marked}");
+}
+
+#[test]
+fn autoscaling_keeps_its_last_answer_while_topics_are_emptied() {
+    let broker = Millrace::start(&[]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    let reason = |name: &str, last| {
+        let spec =
+            serde_yaml::from_str("{clusterRef: {name: main}, autoscaling: {maxPartitions: 8}}").unwrap();
+        let answer = cluster.wait(cluster.admin.check_growth(&validate(name, &spec).unwrap().growth_to(0)));
+        standing_refusal(Some(answer), last).map(|problem| problem.reason)
+    };
+    for name in ["clicks", "views"] {
+        cluster.create(name, 1);
+        cluster.produce(name, 0, 1);
+        cluster.commit("counter", name, 0, 1);
+        let mut deleted =
+            cluster.wait(cluster.admin.delete_records(vec![(TopicPartition::new(name, 0), 1)])).unwrap();
+        assert_eq!(deleted.remove(0).1.unwrap(), 1);
+        assert_eq!(reason(name, None), None, "{name}");
+    }
+    assert_eq!(reason("views", Some(Problem::new("HasKeys", "earlier"))), Some("HasKeys"));
+
+    cluster.produce("clicks", 0, 1);
+    cluster.produce_keyed("views", 0);
+    assert_eq!(reason("views", None), Some("HasKeys"));
 }
 
 #[test]

@@ -38,6 +38,19 @@ def relay(topic):
         producer.flush(60)
 
 
+def transact(topic: str) -> None:
+    """Commits one record with a key, and waits for its marker."""
+    from confluent_kafka import Producer
+
+    producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": topic})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(topic, "value", "key")
+    producer.commit_transaction()
+    # The next producer with this id starts only after the markers are written.
+    Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": topic}).init_transactions()
+
+
 def consume(consumer, path, pause_s):
     """Appends a line `KEY VALUE` to a file for each processed record, until SIGTERM."""
     signals = []
@@ -73,4 +86,4 @@ def assign(group, topic, path, *settings):
 
 
 if __name__ == "__main__":
-    {"write": write, "relay": relay, "subscribe": subscribe, "assign": assign}[sys.argv[1]](*sys.argv[2:])
+    {"write": write, "relay": relay, "transact": transact, "subscribe": subscribe, "assign": assign}[sys.argv[1]](*sys.argv[2:])

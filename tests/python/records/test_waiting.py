@@ -173,6 +173,25 @@ def test_a_reset_of_one_partition_skips_nothing_in_the_others(single, start, pro
     assert read_again(single, start, processed, name) == ["unread"] * 200
 
 
+@pytest.mark.parametrize("tool", ["millrace", "java"])
+def test_a_reset_to_the_current_offsets_skips_nothing_after_a_trim(single, start, processed, tool):
+    name = f"current-{tool}"
+    stop_with_one_commit(single, start, processed, name, 0)
+    single.run(f"topics trim {name}:1 --before 40 --yes")
+    if tool == "millrace":
+        reset_with_kafka_tool(single, tool, name, f"--topic {name} --shift-by 1")
+    reset_with_kafka_tool(single, tool, name, "--to-current --all-topics")
+    assert commits(single, name)[1:] == [40, 0]
+    assert read_again(single, start, processed, name) == ["unread"] * 160
+
+
+def test_a_topic_of_which_only_markers_remain_needs_the_waiver(single, start):
+    single.run("topics create markers")
+    assert start("transact", "markers").wait() == 0
+    single.run("topics trim markers --before 1 --yes")
+    assert "KeysUnknown" in single.error("topics alter markers --partitions 2")
+
+
 def test_a_shift_replays_nothing_in_a_partition_that_the_group_never_read(single, start, processed):
     single.run("topics create shifted --partitions 2")
     for partition in range(2):

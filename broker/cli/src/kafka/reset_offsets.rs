@@ -199,14 +199,9 @@ async fn new_offsets(
     let target = &args.target;
     let partitions_of = |(committed, topics): (&Offsets, &Vec<GroupTopic>)| {
         let mut partitions =
-            if args.topics.is_empty() { Vec::from_iter(committed.keys().cloned()) } else { selected.clone() };
+            if args.topics.is_empty() { offsets::positioned(committed, topics) } else { selected.clone() };
         if target.shift_by.is_some() {
             partitions.retain(|partition| !offsets::lacks_origin(topics, &args.topics, partition));
-        } else if args.topics.is_empty() && !target.to_current {
-            // A group that commits nothing in a topic would return to the new offsets at each start.
-            let has_commits =
-                |topic: &&GroupTopic| committed.keys().any(|partition| *partition.topic == *topic.name);
-            partitions.extend(topics.iter().filter(has_commits).flat_map(offsets::read_from_start));
         }
         partitions
     };
@@ -235,10 +230,21 @@ async fn new_offsets(
     let found = position.offsets(session, &all_partitions).await?;
     require_all(session, &all_partitions, &found)?;
 
-    let offsets = committed.iter().zip(partitions).map(|(committed, partitions)| {
+    let from_start = |topics: &[GroupTopic]| {
+        BTreeSet::from_iter(topics.iter().filter(|_| target.to_current).flat_map(offsets::read_from_start))
+    };
+    let mut protected = from_start(&topics.concat());
+    protected.retain(|partition| found.contains_key(partition));
+    let protected = Vec::from_iter(protected);
+    let starts = Position::Earliest.offsets(session, &protected).await?;
+    require_all(session, &protected, &starts)?;
+
+    let offsets = committed.iter().zip(&topics).zip(partitions).map(|((committed, topics), partitions)| {
+        let from_start = from_start(topics);
         let offsets = partitions.into_iter().filter_map(|partition| {
-            // With --to-current, partitions without a committed offset get the end offset.
-            let current = committed.get(&partition).filter(|_| target.to_current);
+            // With --to-current, a partition without a commit gets its end, unless the group would read it from its start.
+            let current = if from_start.contains(&partition) { &starts } else { committed };
+            let current = current.get(&partition).filter(|_| target.to_current);
             let offset = *current.unwrap_or(found.get(&partition)?);
             Some((partition, offset))
         });

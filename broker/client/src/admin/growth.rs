@@ -64,6 +64,8 @@ pub struct Refusal {
     pub reason: RefusalReason,
     /// A sentence in lower case. It quotes the id of a group, so escape it for a terminal.
     pub message: String,
+    /// Whether it only assumes keys, because all records of the topic are deleted.
+    pub is_guess: bool,
 }
 
 /// The kinds of [`Refusal`], from the worst one on.
@@ -177,7 +179,7 @@ fn risk(topic: &DescribeGrowthResponse, growth: &Growth) -> Option<Refusal> {
             ),
         )
     };
-    Some(Refusal { reason, message })
+    Some(Refusal { reason, message, is_guess: topic.is_emptied && reason != RefusalReason::KafkaStreams })
 }
 
 impl Admin {
@@ -273,8 +275,10 @@ impl Admin {
             .find(|config| config.name == "cleanup.policy")
             .and_then(|config| config.value);
         let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
-        let has_keys = is_compacted || growth.assume_keys || self.has_keys(ends).await?;
-        Ok(DescribeGrowthResponse { has_keys, is_compacted, ..Default::default() })
+        let has_keys =
+            if is_compacted || growth.assume_keys { Some(true) } else { self.has_keys(ends).await? };
+        let (has_keys, is_emptied) = (has_keys.unwrap_or(true), has_keys.is_none());
+        Ok(DescribeGrowthResponse { has_keys, is_emptied, is_compacted, ..Default::default() })
     }
 
     /// Sorted by partition.
@@ -291,18 +295,23 @@ impl Admin {
         listed.into_iter().map(|(partition, found)| Ok((partition, found?.offset))).collect()
     }
 
-    async fn has_keys(&self, ends: Vec<(TopicPartition, i64)>) -> Result<bool, ClientError> {
+    /// `None` if only the markers of transactions remain.
+    async fn has_keys(&self, ends: Vec<(TopicPartition, i64)>) -> Result<Option<bool>, ClientError> {
+        let mut has_records = false;
         for (partition, end) in ends.into_iter().take(SAMPLED_PARTITIONS_MAX) {
-            let has_keys = match self.read_batches(&partition, (end - SAMPLED_OFFSETS).max(0)).await {
+            let batches = match self.read_batches(&partition, (end - SAMPLED_OFFSETS).max(0)).await {
                 // Records that cannot be read may have keys.
-                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => true,
-                batches => batches?.iter().any(Batch::has_keys),
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    return Ok(Some(true));
+                }
+                batches => batches?,
             };
-            if has_keys {
-                return Ok(true);
+            if batches.iter().any(Batch::has_keys) {
+                return Ok(Some(true));
             }
+            has_records |= batches.iter().any(|batch| !batch.header.attributes.is_control());
         }
-        Ok(false)
+        Ok(has_records.then_some(false))
     }
 }
 

@@ -329,11 +329,12 @@ async fn fetch_group(
     if let Err(code) = groups.await_undeletes(&request).await {
         return response(code, Vec::new());
     }
+    let mut added = Vec::new();
     let read = |shard: &Shard| {
         let mut fetched =
             if require_stable { shard.fetch_stable_offsets(&request) } else { shard.fetch_offsets(&request) };
         if request.topics.is_none() && !only_commits {
-            shard.add_empty_partitions(&image, &mut fetched);
+            added = shard.add_empty_partitions(&image, &mut fetched);
         }
         if include_commit_times {
             shard.add_commit_times(&mut fetched);
@@ -365,6 +366,8 @@ async fn fetch_group(
                 Ok(()) => groups.mark_partitions(&group.group_id, &fetched.topics).await,
                 Err(code) => ask_to_retry(&mut fetched, code, require_stable),
             }
+        } else if !added.is_empty() {
+            groups.raise_to_log_starts(&image, added, &mut fetched.topics).await;
         }
         fetched.topics.extend(failed);
     }

@@ -195,7 +195,7 @@ fn the_groups_of_all_coordinators_show_joins_and_state() {
 
             for (other, risk) in [("events", "may join"), ("table", "keeps state")] {
                 node.commit(group, other, 1).await;
-                let Refusal { reason, message } = node.refusal("t", Waiver::Order).await.unwrap();
+                let Refusal { reason, message, .. } = node.refusal("t", Waiver::Order).await.unwrap();
                 assert_eq!(reason, RefusalReason::CoPartitioned);
                 assert!(message.starts_with(&format!("group '{group}' also reads '{other}'")), "{message}");
                 assert!(message.contains(risk), "{message}");

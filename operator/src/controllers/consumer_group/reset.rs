@@ -109,8 +109,11 @@ pub(super) fn is_outdated(reset: &ValidatedReset, group: &GroupObservation) -> b
 }
 
 /// Whether the reset could be applied if the group had no members. Otherwise, stopping them would only cause an outage.
+/// Clients that commit beside the members are probably no part of their workload.
 pub(super) fn needs_only_stop(reset: &ValidatedReset, group: &GroupObservation) -> bool {
-    positions(reset, group).next().is_some() && !group.errors.keys().any(|topic| reset.includes(topic))
+    (group.members == 0 || committers(reset, group).is_empty())
+        && positions(reset, group).next().is_some()
+        && !group.errors.keys().any(|topic| reset.includes(topic))
 }
 
 /// Whether a reset with this id was applied or interrupted.
@@ -276,6 +279,8 @@ fn remember(history: &mut OffsetResetHistory, id: &str) {
 
 #[cfg(test)]
 mod tests {
+    use millrace_protocol::messages::group_topics::GroupTopic;
+
     use super::*;
 
     fn group(members: i32) -> GroupObservation {
@@ -332,6 +337,25 @@ mod tests {
         assert_eq!(
             state(&skip, &new, &committed(&group(2), 51, &metadata("skip"))),
             ResetState::Committed(1)
+        );
+    }
+
+    #[test]
+    fn members_do_not_stop_while_another_client_would_still_delay_the_reset() {
+        let with_committer = |members| {
+            let topic = GroupTopic {
+                name: "a".into(),
+                committers: vec!["export at ::1".into()],
+                ..GroupTopic::default()
+            };
+            GroupObservation { topics: Some(vec![topic]), ..group(members) }
+        };
+        let (all, other) = (reset("again", None), reset("again", Some(&["b"])));
+        assert!(!needs_only_stop(&all, &with_committer(2)));
+        assert!(needs_only_stop(&other, &with_committer(2)) && needs_only_stop(&all, &with_committer(0)));
+        assert_eq!(
+            state(&all, &ConsumerGroupStatus::default(), &with_committer(0)),
+            ResetState::WaitingForMembers(1)
         );
     }
 

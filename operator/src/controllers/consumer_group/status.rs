@@ -294,10 +294,10 @@ fn offsets_reset(
         ),
         ResetState::WaitingForMembers(count) => {
             let consumers = match committers(reset, observation).first() {
-                Some(client) if observation.members == 0 => {
+                Some(client) => {
                     format!("clients that commit without being members, such as {}", excerpt(client))
                 }
-                _ => format!("{count} members"),
+                None => format!("{count} members"),
             };
             let message =
                 format!("the group has {consumers}; the offsets are reset when all of them have stopped");

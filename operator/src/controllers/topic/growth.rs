@@ -91,8 +91,7 @@ impl EntityReconciler<'_, Topic> {
         Ok(growth)
     }
 
-    /// Why autoscaling may not grow the topic, whatever the load. While the brokers cannot tell, as for a topic that
-    /// retention has emptied, their last answer holds.
+    /// Why autoscaling may not grow the topic, whatever the load.
     async fn refusal(&self, monitor: &ClusterMonitor, topic: &ValidatedTopic) -> Option<Problem> {
         let (checked_at, generation) = (Instant::now(), self.generation());
         let last = self.controller.scaling.lock().get(&self.key).and_then(|demand| demand.permission.clone());
@@ -101,13 +100,8 @@ impl EntityReconciler<'_, Topic> {
             return last.refusal.clone();
         }
 
-        let refusal = match timeout(CHECK_TIMEOUT, monitor.admin().check_growth(&topic.growth_to(0))).await {
-            Ok(Ok(_)) => None,
-            Ok(Err(GrowthError::Refused(refusal))) if refusal.reason != RefusalReason::KeysUnknown => {
-                Some(explain(&refusal))
-            }
-            Ok(Err(_)) | Err(_) => last.and_then(|last| last.refusal),
-        };
+        let answer = timeout(CHECK_TIMEOUT, monitor.admin().check_growth(&topic.growth_to(0))).await;
+        let refusal = standing_refusal(answer.ok(), last.and_then(|last| last.refusal));
         // A load from before a refusal is no reason to grow after it.
         let mut demands = self.controller.scaling.lock();
         let demand = demands.entry(self.key.clone()).or_default();
@@ -185,6 +179,18 @@ async fn allowed(
             let message = format!("autoscaling asks for {} partitions, but {message}", expansion.partitions);
             Err(Problem::new(reason, message).into())
         }
+    }
+}
+
+/// While the brokers cannot tell, as for a topic that retention has emptied, their `last` answer holds.
+pub(crate) fn standing_refusal(
+    answer: Option<Result<Option<Refusal>, GrowthError>>,
+    last: Option<Problem>,
+) -> Option<Problem> {
+    match answer {
+        Some(Ok(_)) => None,
+        Some(Err(GrowthError::Refused(refusal))) if !refusal.is_guess => Some(explain(&refusal)),
+        Some(Err(_)) | None => last,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Topics: observe, validate, plan, apply, report. `reconcile` needs Kubernetes; the command `apply` uses the rest.
 
 pub(crate) mod apply;
-mod growth;
+pub(crate) mod growth;
 pub(crate) mod mirror;
 pub(crate) mod ownership;
 pub(crate) mod plan;

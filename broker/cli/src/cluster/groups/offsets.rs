@@ -51,21 +51,29 @@ pub(crate) fn read_from_start(topic: &GroupTopic) -> impl Iterator<Item = TopicP
     topic.from_start.iter().map(|index| TopicPartition::new(topic.name.as_str(), *index))
 }
 
-/// Whether a shift leaves a partition alone. Without a commit it would count from the first record, which the group may never have
-/// meant to read. That is done only for a partition that is named by its number.
+/// What a reset of all topics changes: the commits, and the partitions that the group would read from their first record. It leaves
+/// out an unlisted topic without any commit, because a group that never commits there would return to the new offsets at each start.
+pub(crate) fn positioned(committed: &Offsets, topics: &[GroupTopic]) -> Vec<TopicPartition> {
+    let has_commits = |topic: &GroupTopic| committed.keys().any(|partition| *partition.topic == *topic.name);
+    let topics = topics.iter().filter(|topic| topic.is_listed || has_commits(topic));
+    committed.keys().cloned().chain(topics.flat_map(read_from_start)).collect()
+}
+
+/// Whether a shift leaves a partition alone. Without a commit it would count from the first record, and so replay history or drop
+/// the first records of an added partition. That is done only for a partition that is named by its number.
 pub(crate) fn lacks_origin(
     topics: &[GroupTopic],
     selections: &[Selection],
     partition: &TopicPartition,
 ) -> bool {
-    let is_unknown = |topic: &GroupTopic| {
-        *topic.name == *partition.topic && topic.start_unknown.contains(&partition.partition)
+    let is_uncommitted = |topic: &GroupTopic| {
+        *topic.name == *partition.topic && topic.uncommitted().any(|index| index == partition.partition)
     };
     let is_named = |selection: &Selection| {
         *selection.topic == *partition.topic
             && selection.partitions.iter().flatten().any(|index| *index == partition.partition)
     };
-    topics.iter().any(is_unknown) && !selections.iter().any(is_named)
+    topics.iter().any(is_uncommitted) && !selections.iter().any(is_named)
 }
 
 /// Leaves out the partitions without an offset. Fails if one has an error.
@@ -159,6 +167,26 @@ fn check_results(results: Vec<(TopicPartition, Result<(), ClientError>)>) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reset_of_all_topics_leaves_out_an_unlisted_topic_without_commits() {
+        let topic = |name: &str, is_listed| GroupTopic {
+            name: name.into(),
+            is_listed,
+            from_start: vec![1],
+            ..GroupTopic::default()
+        };
+        let topics = [topic("read", false), topic("awaited", false), topic("listed", true)];
+        let committed = Offsets::from([(TopicPartition::new("read", 0), 5)]);
+        let partitions = positioned(&committed, &topics);
+        assert_eq!(
+            Vec::from_iter(partitions.iter().map(ToString::to_string)),
+            ["read-0", "read-1", "listed-1"]
+        );
+
+        let shifted = partitions.iter().filter(|partition| !lacks_origin(&topics, &[], partition));
+        assert_eq!(Vec::from_iter(shifted.map(ToString::to_string)), ["read-0"]);
+    }
 
     #[test]
     fn a_reset_that_fails_in_part_says_what_has_changed() {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::stopped::Consumers;
 use crate::cluster::groups::offsets::{
-    Offsets, commit, committed, group_topics, lacks_origin, read_from_start, shifted,
+    Offsets, commit, committed, group_topics, lacks_origin, positioned, shifted,
 };
 use crate::records::position::{Position, Selection, require_all, selected_partitions};
 use crate::records::search::{ranges, warn_of_open_transactions};
@@ -117,8 +117,7 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     let groups = std::slice::from_ref(&args.group);
     let committed = committed(session, kind, groups).await?.pop().unwrap_or_default();
     let topics = group_topics(session, kind, groups).await?.concat();
-    let mut partitions =
-        if selections.is_empty() { Vec::from_iter(committed.keys().cloned()) } else { selected };
+    let mut partitions = if selections.is_empty() { positioned(&committed, &topics) } else { selected };
     if args.shift.is_some() {
         let without_origin = Vec::from_iter(
             partitions.extract_if(.., |partition| lacks_origin(&topics, &selections, partition)),
@@ -129,8 +128,6 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
                 units::plural(without_origin.len() as i64, "partition"), first.topic, first.partition
             ));
         }
-    } else if selections.is_empty() {
-        partitions.extend(topics.iter().flat_map(read_from_start));
     }
     if partitions.is_empty() {
         return Err(Failure::new(format!("group '{}' has no committed offsets", args.group))

@@ -85,6 +85,25 @@ impl Groups {
         }
     }
 
+    /// Raises the offsets of [`Shard::add_empty_partitions`] to the log start offsets, as far as their leaders answer. A tool may
+    /// commit them, and an offset before the start would leave the remaining records to `auto.offset.reset`.
+    pub async fn raise_to_log_starts(
+        &self,
+        image: &ClusterImage,
+        added: Vec<PartitionId>,
+        topics: &mut [OffsetFetchResponseTopics],
+    ) {
+        let starts = self.log_starts(image, added).await;
+        for topic in topics {
+            let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
+            for partition in &mut topic.partitions {
+                if let Some(start) = starts.get(&(id, partition.partition_index)) {
+                    partition.committed_offset = partition.committed_offset.max(*start);
+                }
+            }
+        }
+    }
+
     /// The log start offset of a partition that was empty when the group subscribed, unless it is known to have moved. Many groups have such
     /// a partition, and its absent leader must not keep them from the others.
     fn first_start(&self, image: &ClusterImage, group: &str, id: PartitionId) -> Option<i64> {
