@@ -94,18 +94,19 @@ def test_running_volumes_get_an_attributes_class(kafka: KafkaNamespace) -> None:
     kafka.wait_ready(CLUSTER)
     broker = kafka.get("pod main-broker-0")["metadata"]["uid"]
 
-    def report(status: dict | None) -> None:
+    def report(**status: object) -> None:
         """Takes the part of the storage driver."""
-        kafka.kubectl(f"patch {CLAIM} --subresource=status --type merge -p '{json.dumps({'status': {'modifyVolumeStatus': status}})}'")
+        kafka.kubectl(f"patch {CLAIM} --subresource=status --type merge -p '{json.dumps({'status': status})}'")
 
     def request(name: str) -> None:
         kafka.apply(manifest(storage={**storage, "volumeAttributesClassName": name}))
         kafka.kubectl(f"wait {CLAIM} --for=jsonpath={{.spec.volumeAttributesClassName}}={name} --timeout=50s")
 
     request("fsat")
-    report({"status": "Pending", "targetVolumeAttributesClassName": "fsat"})
+    report(modifyVolumeStatus={"status": "Pending", "targetVolumeAttributesClassName": "fsat"})
     assert "fsat" in kafka.wait_condition(CLUSTER, "StorageResized", "False", "AttributesRejected")["message"]
     request("fast")
-    report(None)
+    assert "not confirmed" in kafka.wait_condition(CLUSTER, "StorageResized", "False", "Growing")["message"]
+    report(modifyVolumeStatus=None, currentVolumeAttributesClassName="fast")
     kafka.wait_condition(CLUSTER, "StorageResized", "True", "Resized")
     assert kafka.get("pod main-broker-0")["metadata"]["uid"] == broker

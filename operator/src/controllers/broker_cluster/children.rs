@@ -112,7 +112,9 @@ pub(crate) struct Volume {
     pub is_infeasible: bool,
     /// The VolumeAttributesClass that the claim requests.
     pub attributes_class: Option<String>,
-    /// `Pending`, `InProgress` or `Infeasible`, until the volume has that class.
+    /// The one that the storage driver has confirmed.
+    pub current_attributes_class: Option<String>,
+    /// `Pending`, `InProgress` or `Infeasible`, if the driver has seen the requested class.
     pub modification: Option<String>,
     /// The name of the PersistentVolume if the claim was deleted. The claim remains as long as a pod uses it.
     pub released_with_pod: Option<String>,

@@ -411,6 +411,7 @@ fn volume(claim: &PersistentVolumeClaim) -> Volume {
             .find(|condition| condition.type_ == type_ && condition.status == "True")
             .cloned()
     });
+    let attributes_class = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone());
     Volume {
         name: claim.name_any(),
         requested: requests.and_then(|requests| requests.get("storage")).cloned().unwrap_or_default().0,
@@ -419,8 +420,12 @@ fn volume(claim: &PersistentVolumeClaim) -> Volume {
             .map(|condition| condition.message.filter(|text| !text.is_empty()).unwrap_or(condition.type_)),
         // ControllerResizeInfeasible or NodeResizeInfeasible.
         is_infeasible: resizing.is_some_and(|resizing| resizing.ends_with("Infeasible")),
-        attributes_class: claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone()),
-        modification: status.modify_volume_status.map(|modification| modification.status),
+        modification: status
+            .modify_volume_status
+            .filter(|modification| modification.target_volume_attributes_class_name == attributes_class)
+            .map(|modification| modification.status),
+        attributes_class,
+        current_attributes_class: status.current_volume_attributes_class_name,
         released_with_pod: claim
             .metadata
             .deletion_timestamp

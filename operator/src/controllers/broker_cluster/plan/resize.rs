@@ -69,9 +69,10 @@ pub(super) fn request(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
                 Some(Modification::Request) => {
                     actions.push(Action::ModifyClaim { name, class: class.clone() })
                 }
-                Some(Modification::Wait) => {
-                    pass.resize.pending.push(format!("{name} (to the class {class})"))
-                }
+                Some(Modification::Wait) => pass
+                    .resize
+                    .pending
+                    .push(format!("{name} (the storage driver has not confirmed the class {class})")),
                 Some(Modification::Stuck(reason)) => {
                     let message =
                         format!("volume {name} does not get the VolumeAttributesClass {class}: {reason}");

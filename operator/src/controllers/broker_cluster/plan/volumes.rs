@@ -59,11 +59,12 @@ pub(super) fn modification(class: &str, volume: &Volume) -> Option<Modification>
     if volume.attributes_class.as_deref() != Some(class) {
         return Some(Modification::Request);
     }
-    Some(match volume.modification.as_deref()? {
-        "Pending" => Modification::Stuck("that class may not exist"),
-        "Infeasible" => Modification::Stuck("the storage driver has refused it"),
-        _ => Modification::Wait,
-    })
+    match volume.modification.as_deref() {
+        Some("Pending") => Some(Modification::Stuck("that class may not exist")),
+        Some("Infeasible") => Some(Modification::Stuck("the storage driver has refused it")),
+        // A driver that cannot change volumes reports nothing.
+        _ => (volume.current_attributes_class.as_deref() != Some(class)).then_some(Modification::Wait),
+    }
 }
 
 /// The volumes of a set of nodes.
@@ -159,7 +160,14 @@ mod tests {
         for status in ["Pending", "Infeasible"] {
             assert!(matches!(needed(bound, Some("fast"), Some(status)), Some(Modification::Stuck(_))));
         }
-        assert_eq!(needed(bound, Some("fast"), None), None);
+        assert_eq!(needed(bound, Some("fast"), None), Some(Modification::Wait));
+        let fast = || Some("fast".to_owned());
+        let done = Volume {
+            attributes_class: fast(),
+            current_attributes_class: fast(),
+            ..volume("data-0", "1Gi", bound)
+        };
+        assert_eq!(modification("fast", &done), None);
     }
 
     #[test]
