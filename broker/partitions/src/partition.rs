@@ -134,8 +134,6 @@ pub struct Partition {
     overtaking: Mutex<Option<Box<OvertakingBatches>>>,
     /// The progress of the followers, while this broker leads a replicated partition. Lock `leadership` first.
     replicas: Mutex<Option<Box<Replicas>>>,
-    /// Whether this broker no longer has the replica. Its leadership does not change any more.
-    is_removed: AtomicBool,
     /// Whether this replica was removed with its topic, and has not just moved.
     is_deleted: AtomicBool,
     isr_manager: Arc<IsrManager>,
@@ -183,7 +181,6 @@ impl Partition {
             elected_at_ms: AtomicI64::new(i64::MIN),
             overtaking: Mutex::default(),
             replicas: Mutex::new(None),
-            is_removed: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
             isr_manager,
             min_insync_replicas: AtomicUsize::new(1),
@@ -518,7 +515,7 @@ impl Partition {
         self.flushed(end.offset).await?;
 
         loop {
-            let is_removed = self.is_removed.load(Ordering::Acquire);
+            let is_removed = self.was_removed_as_leader();
             if !is_removed && self.has_led_since(&self.leadership(), end.epoch) {
                 return Ok(());
             }

@@ -148,13 +148,18 @@ impl Partition {
 
     /// Completes all waiting requests with an error, because the topic is deleted or the replica has moved to another broker.
     pub(crate) fn end_requests(&self, code: ErrorCode) {
-        self.is_removed.store(true, Ordering::Release);
         self.is_deleted.store(code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Ordering::Release);
         let replicas = self.replicas.lock().take();
         if let Some(replicas) = replicas {
             replicas.end(Err(code));
         }
         self.waiters.wake_all();
+    }
+
+    /// Whether [`Partition::end_requests`] has ended a leadership with followers. The replica gets no further metadata.
+    pub(super) fn was_removed_as_leader(&self) -> bool {
+        let leadership = self.read_leadership();
+        leadership.is_leader && leadership.is_replicated && self.replicas.lock().is_none()
     }
 
     fn with_context<T>(&self, decide: impl FnOnce(&Context<'_>) -> T) -> T {
