@@ -362,6 +362,9 @@ struct Expected {
     values: Vec<String>,
     /// It has at least these.
     acknowledged: std::ops::Range<i64>,
+    /// The highest high watermark that a truncation has lowered, as after an unclean election. The checkpoint may still have it, and
+    /// recovery then takes a torn write below it for damage, which another replica repairs.
+    lowered_from: i64,
 }
 
 const PARTITIONS: i32 = 3;
@@ -390,7 +393,10 @@ fn run_steps(broker: &mut Broker, seed: u64, all: &mut BTreeMap<i32, Expected>) 
         match random.u8(..12) {
             0 => {
                 let offset = random.i64(log.start_offset()..=log.end_offset());
-                expected.acknowledged.end = expected.acknowledged.end.min(offset);
+                if offset < expected.acknowledged.end {
+                    expected.lowered_from = expected.lowered_from.max(expected.acknowledged.end);
+                    expected.acknowledged.end = offset;
+                }
                 log.truncate_to(offset, NOW_MS)?;
                 expected.values.truncate(offset as usize);
                 epoch += 1;
@@ -451,13 +457,19 @@ fn cut_power_during_steps(seed: u64, stride: usize) {
         fixture.disk.crash(seed);
 
         let broker = Broker::start(&fixture).unwrap();
-        for (index, Expected { values, acknowledged }) in all {
+        for (index, Expected { values, acknowledged, lowered_from }) in all {
             let (log, what) =
                 (broker.log(index).unwrap(), format!("seed {seed}, {changes} changes, t-{index}"));
             let offsets = log.start_offset()..log.end_offset();
             let has_all = offsets.start <= acknowledged.start && acknowledged.end <= offsets.end;
             assert!(has_all || acknowledged.is_empty(), "{what}: {offsets:?} lacks {acknowledged:?}");
-            assert_eq!(log.damaged_offsets(), [], "{what}");
+            for damaged in log.damaged_offsets() {
+                assert!(
+                    acknowledged.end <= damaged.start && damaged.end <= lowered_from,
+                    "{what}: {damaged:?}"
+                );
+                log.truncate_to(damaged.start, NOW_MS).unwrap();
+            }
 
             let records = log.records_from(acknowledged.start.clamp(offsets.start, offsets.end), 1 << 20);
             assert!(records.len() >= acknowledged.count(), "{what}");
