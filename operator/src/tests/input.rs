@@ -22,15 +22,18 @@ fn skipped_documents_are_named() {
     let text =
         misspelled + "---\napiVersion: v1\nkind: Service\nmetadata: {name: \"a\\nb\\e[2J\"}\n---\n- a\n";
     let checked = run("check", &text);
+    assert_eq!(checked.code, 1);
+    let conclusion = "millrace-operator: found no resources of millrace.dev; nothing was checked\n";
+    let skipped = checked.err.strip_suffix(conclusion).expect(&checked.err);
     expect![[r#"
         m.yaml#1: Topic orders: skipped: its apiVersion is millrace.io/v1alpha1; did you mean millrace.dev/v1alpha1?
         m.yaml#2: Service a\nb\u{1b}[2J: skipped: its apiVersion is v1
         m.yaml#3: skipped: it is a list; separate resources with --- or use kind: List
     "#]]
-    .assert_eq(&checked.err);
+    .assert_eq(skipped);
     for (command, code) in [("apply", 1), ("local", 0)] {
         let applied = run(command, &text);
-        assert!(applied.code == code && applied.err.starts_with(&checked.err), "{}", applied.err);
+        assert!(applied.code == code && applied.err.starts_with(skipped), "{}", applied.err);
     }
 }
 
