@@ -301,3 +301,18 @@ def test_what_was_written_while_no_page_was_open_is_no_current_rate(page, tmp_pa
 
         page.goto(f"{address}#topic=idle&tab=partitions")
         assert until("the rate is known", lambda: (text := tile(page, "Written")) != "not known" and text) == "0/s"
+
+
+def test_no_group_is_caught_up_beside_a_lag(page, shop):
+    shop.run("produce orders", "order\n")
+    shop.run("consume orders --group billing --from-beginning --count 1")
+    page.goto("/#group=billing")
+    page.get_by_text("Caught up.").wait_for()
+    assert "caught-up" in shop.run("groups describe billing -o json").stdout
+
+    # The coordinator's last sample is older than these records.
+    shop.run("produce orders", "order\n" * 50)
+    assert "caught-up" not in shop.run("groups describe billing -o json").stdout
+    page.reload()
+    page.get_by_role("table", name="Partitions").get_by_text("50", exact=True).first.wait_for()
+    assert "Caught up" not in page.inner_text("main")

@@ -36,6 +36,8 @@ fn kafka_acls_has_the_output_and_the_effect_of_kafkas_tool() {
         "--add --deny-principal User:b --deny-host 192.0.2.1 --allow-principal User:* --operation read --operation DescribeConfigs --topic t --resource-pattern-type prefixed",
         "--remove --force --allow-principal User:a --operation Create --topic t",
         "--list --topic t --resource-pattern-type match --principal User:a --principal User:b",
+        "--list --topic t --topic u --group g",
+        "--list --topic tt --transactional-id x --resource-pattern-type match",
     ] {
         let mut java = Command::new("java");
         java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]).arg(libs.join("*"));
