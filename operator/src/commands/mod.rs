@@ -106,7 +106,12 @@ fn run_command(command: Command) -> anyhow::Result<ExitCode> {
 
 fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     // Each thread costs memory, and the operator mostly waits.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // Without optimisation, as in the quick build, a reconcile needs more than the default stack. Unused pages cost no memory.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_stack_size(16 << 20)
+        .enable_all()
+        .build()?;
     runtime.block_on(command)
 }
 
