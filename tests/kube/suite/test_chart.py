@@ -204,7 +204,8 @@ def test_a_second_installation_keeps_the_cluster(shell, release):
     shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop,cluster.spec.temporary=true", deadline_s=180)
     uid = release.get("brokercluster shop")["metadata"]["uid"]
     shell.run(install)
-    for values in ["", "--set cluster.enabled=true"]:
+    # Without any value, Helm reuses the earlier ones.
+    for values in ["--set image.repository=millrace", "--set cluster.enabled=true"]:
         refused = shell.try_run(install.replace("--reset-then-reuse-values", values))
         assert refused.code != 0 and "would delete the BrokerCluster shop" in refused.err, str(refused)
     assert release.get("brokercluster shop")["metadata"]["uid"] == uid

@@ -99,20 +99,20 @@ def test_drift_is_corrected_except_for_unmanaged_settings(kafka):
 
 def test_existing_topics_are_adopted(kafka):
     """They keep their records, and settings that the manifest does not contain."""
-    compacted = "--config cleanup.policy=compact --config segment.bytes=1048576"
-    kafka.tool(f"kafka-topics --create --topic there --partitions 2 --replication-factor 1 {compacted}")
-    kafka.tool("kafka-console-producer --topic there --property parse.key=true", stdin="k\tkept\n")
+    configs = "--config max.message.bytes=500000 --config segment.bytes=1048576"
+    kafka.tool(f"kafka-topics --create --topic there --partitions 2 --replication-factor 1 {configs}")
+    kafka.tool("kafka-console-producer --topic there", stdin="kept\n")
     kafka.apply(topic("mine", topicName="there", partitions=3, config={"segment.bytes": 2097152}))
     kafka.wait_ready("topic/mine")
     assert kafka.get("topic mine")["status"]["origin"] == "Adopted"
     assert kafka.partitions("there") == 3
-    assert kafka.settings("there") == {"cleanup.policy": "compact", "segment.bytes": "2097152"}
+    assert kafka.settings("there") == {"max.message.bytes": "500000", "segment.bytes": "2097152"}
     assert "Adopted" in [reason for reason, _ in kafka.events("mine")]
 
     # A setting that is removed from the manifest keeps its value.
     kafka.apply(topic("mine", topicName="there", partitions=4))
     kafka.wait_for("topic mine", "has 4 partitions", lambda one: one["status"]["partitions"] == 4)
-    assert kafka.settings("there") == {"cleanup.policy": "compact", "segment.bytes": "2097152"}
+    assert kafka.settings("there") == {"max.message.bytes": "500000", "segment.bytes": "2097152"}
 
     # A second resource adopts the topic as well, instead of treating it as its own creation.
     kafka.apply(topic("renamed", topicName="there", partitions=4))
@@ -120,7 +120,7 @@ def test_existing_topics_are_adopted(kafka):
     kafka.kubectl("delete topic mine --timeout=30s")
     kafka.wait_ready("topic/renamed")
     assert kafka.get("topic renamed")["status"]["origin"] == "Adopted"
-    assert kafka.settings("there") == {"cleanup.policy": "compact", "segment.bytes": "2097152"}
+    assert kafka.settings("there") == {"max.message.bytes": "500000", "segment.bytes": "2097152"}
     kafka.kubectl("delete topic renamed --timeout=30s")
     assert kafka.tool("kafka-console-consumer --topic there --from-beginning --max-messages 1").split() == ["kept"]
     kafka.apply(topic("there", deletionPolicy="Delete"))
