@@ -46,8 +46,8 @@ class Reader:
                 self.apply(block)
             elif language in ("", "sh"):
                 printed += self.shell.run(SKIPPED.sub("", block).replace(" --watch", ""), deadline_s=3 * DEADLINE_S)
-            self.wait_ready(["brokerclusters"])
-        self.wait_ready(["topics", "consumergroups", "users", "schemas"])
+            self.wait_ready(["brokerclusters", "users"])
+        self.wait_ready(["topics", "consumergroups", "schemas"])
         return printed
 
     def apply(self, block):
@@ -115,7 +115,7 @@ def check_the_plain_manifests(shell):
 
 def check_a_topic_in_the_wrong_namespace(shell):
     release = KafkaNamespace(shell, "millrace")
-    release.apply("{apiVersion: millrace.dev/v1alpha1, kind: Topic, metadata: {name: lost}, spec: {}}")
+    release.apply("apiVersion: millrace.dev/v1alpha1\nkind: Topic\nmetadata: {name: lost}\nspec: {}")
     advice = release.wait_condition("topic lost", "Ready", "False", "ClusterNotFound")["message"]
     assert "clusterRef: {name: main, namespace: default}" in advice, advice
     moved = shell.try_run("""kubectl -n millrace patch topic lost --type merge -p '{"spec": {"clusterRef": {"namespace": "default"}}}'""")

@@ -107,7 +107,9 @@ def test_configs_dead_letters_reset_and_deletion(kafka, operator):
     limit, dead_letters = {"config": {"share.delivery.count.limit": 3}}, {"deadLetterTopic": "dlq.mails"}
     kafka.apply("\n".join([topic("mails", partitions=1), group("senders", **spec, **limit, **dead_letters, maxLag={"records": 2})]))
     kafka.wait_ready("consumergroup/senders")
-    assert re.search(r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$', metrics(operator), re.MULTILINE)
+    # The metric follows with the operator's next poll.
+    ready = r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$'
+    until("the dead letters are ready", lambda: re.search(ready, metrics(operator), re.MULTILINE), DEADLINE_S)
 
     kafka.produce("mails", "a", "b", "c")
     kafka.wait_condition("consumergroup senders", "Lagging", "True", "RecordsBehind")

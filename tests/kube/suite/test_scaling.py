@@ -254,7 +254,7 @@ def test_each_backlog_keeps_its_own_member_when_the_topic_grows(kafka: KafkaName
     until("each partition has its own member", lambda: has_four_busy_members(4), DEADLINE_S, 1)
     assert ("memberCapacity" in kafka.get(f"consumergroup {name}")["status"]) == (rule == "targetSeconds")
 
-    kafka.apply(topic(name, partitions=8))
+    kafka.apply(topic(name, partitions=8, allowReordering=True))
     until("the old partitions have four members again", lambda: has_four_busy_members(8), DEADLINE_S, 1)
     kafka.kubectl(f"delete consumergroup/{name} deployment/{name}")
 
@@ -313,6 +313,13 @@ def test_a_topic_that_a_producer_has_created_stays_ready_and_its_limit_is_named_
     kafka.kubectl("delete consumergroup/counter deployment/counter topic/visits")
 
 
+def shorten_retention(kafka: KafkaNamespace, name: str, key: str, value: int) -> None:
+    kafka.apply(topic(name, partitions=1, config={key: value}))
+    until(f"{key} is refused", lambda: f'"{key}=' in kafka.condition(f"topic {name}", "Ready")["message"], DEADLINE_S)
+    confirmation = kafka.condition(f"topic {name}", "Ready")["message"].split('"')[1]
+    kafka.apply(topic(name, partitions=1, config={key: value}, confirmDeletion=confirmation))
+
+
 def test_retention_of_unread_records_is_reported_before_and_after(kafka: KafkaNamespace) -> None:
     kafka.apply(topic("brief", partitions=1))
     kafka.wait_ready("topic/brief", deadline_s=DEADLINE_S)
@@ -326,9 +333,9 @@ def test_retention_of_unread_records_is_reported_before_and_after(kafka: KafkaNa
     kafka.wait_condition("consumergroup late", "StartKnown", "False", "StartUnknown")
     kafka.apply(group("late", topics=["brief"], offsetReset={"id": "start", "to": {"offset": 10}}))
     kafka.wait_condition("consumergroup late", "StartKnown", "True", "FirstRecord")
-    kafka.apply(topic("brief", partitions=1, config={"retention.bytes": 100}))
+    shorten_retention(kafka, "brief", "retention.bytes", 100)
     kafka.wait_condition("consumergroup late", "RecordsAtRisk", "True", "RetentionNear", DEADLINE_S)
-    kafka.apply(topic("brief", partitions=1, config={"retention.ms": 1}))
+    shorten_retention(kafka, "brief", "retention.ms", 1)
     kafka.wait_condition("consumergroup late", "RecordsLost", "True", "DeletedUnread", DEADLINE_S)
     wait_status(kafka, "consumergroup late", lostRecords=90)
     until("both have an Event", lambda: {"RecordsAtRisk", "RecordsLost"} <= set(dict(kafka.events("late"))))
