@@ -210,12 +210,13 @@ def patch_definition(shell, plural, patch):
 
 
 def without_rules(shell, plural, field):
-    """Removes the schema of a spec field, and the rules of the spec."""
-    rules = SPEC.removesuffix("/properties") + "/x-kubernetes-validations"
+    """Removes the schema of a spec field, and the rules of the spec and of the whole resource."""
     there = json.loads(shell.run(f"kubectl get crd {plural}.millrace.dev -o json"))
-    spec = there["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
+    root = there["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+    schemas = {SPEC.removesuffix("/properties/spec/properties"): root, SPEC.removesuffix("/properties"): root["properties"]["spec"]}
+    rules = [f"{path}/x-kubernetes-validations" for path, schema in schemas.items() if "x-kubernetes-validations" in schema]
     loose = [{"op": "replace", "path": f"{SPEC}/{field}", "value": {"x-kubernetes-preserve-unknown-fields": True}}]
-    patch_definition(shell, plural, loose + [{"op": "remove", "path": rules}] * ("x-kubernetes-validations" in spec))
+    patch_definition(shell, plural, loose + [{"op": "remove", "path": path} for path in rules])
 
 
 def remove_field(namespace, resource, field):

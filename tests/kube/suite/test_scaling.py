@@ -315,7 +315,7 @@ def test_a_topic_that_a_producer_has_created_stays_ready_and_its_limit_is_named_
 
 def shorten_retention(kafka: KafkaNamespace, name: str, key: str, value: int) -> None:
     kafka.apply(topic(name, partitions=1, config={key: value}))
-    until(f"{key} is refused", lambda: f'"{key}=' in kafka.condition(f"topic {name}", "Ready")["message"], DEADLINE_S)
+    until(f"{key} is refused", lambda: f"{key}={value} until" in kafka.condition(f"topic {name}", "Ready")["message"], DEADLINE_S)
     confirmation = kafka.condition(f"topic {name}", "Ready")["message"].split('"')[1]
     kafka.apply(topic(name, partitions=1, config={key: value}, confirmDeletion=confirmation))
 
