@@ -97,6 +97,15 @@ def test_drift_is_corrected_except_for_unmanaged_settings(kafka):
     until(lambda: f"there is an Event: {notes()}", lambda: any("retention.ms" in note for note in notes()))
 
 
+def test_an_adopted_compacted_topic_keeps_its_policy_and_its_partitions(kafka):
+    kafka.tool("kafka-topics --create --topic table --partitions 2 --replication-factor 1 --config cleanup.policy=compact")
+    kafka.tool("kafka-console-producer --topic table --property parse.key=true", stdin="k\tkept\n")
+    kafka.apply(topic("table", partitions=3, config={"segment.bytes": 2097152}))
+    kafka.wait_ready("topic/table")
+    assert kafka.partitions("table") == 2
+    assert kafka.settings("table") == {"cleanup.policy": "compact", "segment.bytes": "2097152"}
+
+
 def test_existing_topics_are_adopted(kafka):
     """They keep their records, and settings that the manifest does not contain."""
     configs = "--config max.message.bytes=500000 --config segment.bytes=1048576"
