@@ -108,6 +108,26 @@ def list_more_groups(broker: Broker) -> tuple[Run, Run]:
     return lambda: run("many"), lambda: run("few")
 
 
+def wait_for_groups(broker: Broker) -> tuple[Run, Run]:
+    groups = names("billing", GROUPS)
+    commit(broker, groups, fill(broker, GROUPS))
+    # The status says that they are behind.
+    command = [broker.program, "groups", "wait", *groups, "--timeout", "0s", "-b", broker.distant]
+    return (
+        lambda: checked(timed(*command, status=3), "billing-", GROUPS).wall_ms,
+        lambda: checked(peer(broker.distant, "groups"), "billing-", GROUPS).wall_ms,
+    )
+
+
+def create_queue(broker: Broker) -> tuple[Run, Run]:
+    queues = (f"new-{number}" for number in itertools.count())
+
+    def create_topics(queue: str) -> float:
+        return checked(peer(broker.distant, "create", [queue, f"dlq.{queue}"]), "new-", 2).wall_ms
+
+    return lambda: timed(broker.program, "queues", "create", next(queues), "-b", broker.distant).wall_ms, lambda: create_topics(next(queues))
+
+
 def reset_groups(broker: Broker) -> tuple[Run, Run]:
     commit(broker, names("billing", GROUPS), fill(broker, GROUPS))
     tool = broker.directory / "kafka-consumer-groups"
@@ -230,6 +250,8 @@ CASES = {
     "offsets": Case(f"`offsets` of {TOPICS} topics, {DISTANT}", ADMIN_CLIENT, 2, functools.partial(read_topics, "offsets", ["offsets"])),
     "search": Case(f"a search in {TOPICS} topics, {DISTANT}", ADMIN_CLIENT, 3, functools.partial(read_topics, "search", SEARCH)),
     "groups": Case(f"`groups list` of {GROUPS} groups that lag, {DISTANT}", ADMIN_CLIENT, 2, list_groups),
+    "wait": Case(f"one check of `groups wait` for {GROUPS} groups, {DISTANT}", ADMIN_CLIENT, 2, wait_for_groups),
+    "queue": Case(f"`queues create`, {DISTANT}", f"{ADMIN_CLIENT}, only its topics", 2, create_queue),
     "reset": Case(f"`kafka-consumer-groups --reset-offsets` of {GROUPS} groups, {DISTANT}", ADMIN_CLIENT, 2, reset_groups),
     "apply": Case(f"`apply` of {MANIFESTS} new Topics, {DISTANT}", ADMIN_CLIENT, 3, apply, needs_operator=True),
     "apply-retention": Case(f"`apply` of a shorter retention to {MANIFESTS} Topics, {DISTANT}", ADMIN_CLIENT, 3, apply_retention, needs_operator=True),

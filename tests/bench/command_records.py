@@ -25,6 +25,20 @@ for line in sys.stdin:
         count += 1
 sys.exit(producer.flush(60) or print(count))
 """
+# Prints the number of records.
+REPARTITION = """
+import sys
+from confluent_kafka import Consumer, Producer
+settings, count = {"bootstrap.servers": sys.argv[1]}, 0
+consumer = Consumer({**settings, "group.id": sys.argv[2], "auto.offset.reset": "earliest"})
+producer = Producer({**settings, "queue.buffering.max.messages": 0, "partitioner": "murmur2"})
+consumer.subscribe(["orders"])
+while count < int(sys.argv[3]):
+    for record in consumer.consume(1000, 1):
+        producer.produce(sys.argv[2], record.value(), record.key(), timestamp=record.timestamp()[1], headers=record.headers())
+        count += 1
+sys.exit(producer.flush(60) or print(count))
+"""
 PATTERNS = {
     "id": ("^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", "123e4567-e89b-12d3-a456-426614174000"),
     "email": (r"^[\w.+-]+@[\w-]+(\.[\w-]+)+$", "alexandra.meier+orders@mail.example.com"),
@@ -140,6 +154,31 @@ def fill(broker: Broker, partitions: int) -> None:
     kcat(broker, "-P", "-K", "|", stdin=keyed_lines(broker))
 
 
+def repartition(broker: Broker) -> tuple[Run, Run]:
+    fill(broker, PARTITIONS)
+    numbers = itertools.count()
+
+    def target() -> str:
+        compare.create(broker.brokers[1], name := f"wide-{next(numbers)}", 4 * PARTITIONS)
+        return name
+
+    def in_python() -> float:
+        took = timed(PYTHON, "-c", REPARTITION, broker.bootstrap, target(), RECORDS)
+        return expect(took, int(took.output), RECORDS)
+
+    options = ["--repartition", "--partitioner", "murmur2", "--state-dir", broker.directory]
+    return lambda: written(broker, RECORDS, "topics", "copy", "orders", target(), *options), in_python
+
+
+def delete_key(broker: Broker) -> tuple[Run, Run]:
+    fill(broker, PARTITIONS)
+    path = write(broker, ["key-7|"])
+    return (
+        lambda: written(broker, 1, "produce", "orders", "-K", "|", "--tombstones", stdin=path),
+        lambda: printed(kcat(broker, "-C", "-c", str(RECORDS), "-f", "%p %k\\n")),
+    )
+
+
 def read(broker: Broker, *words: object) -> float:
     return printed(broker.millrace("consume", "orders", "--from-beginning", *words))
 
@@ -173,6 +212,8 @@ CASES = {
     "keyed": Case(f"`produce -K` to {KEYED_PARTITIONS:,} partitions, CPU time with the broker's", "kcat", 1.5, produce_keyed),
     "produce-json": Case(f"`produce --format json` of {JSON_RECORDS:,} records, CPU time", LOOP, 0.6, produce_json),
     "load": Case(f"`topics load` of {JSON_RECORDS:,} records, CPU time", LOOP, 1, load),
+    "repartition": Case(f"`topics copy --repartition` of {RECORDS:,} records, CPU time", LOOP, 1, repartition),
+    "tombstone": Case(f"`produce --tombstones` finds a key in {RECORDS:,} records, CPU time", "kcat lists the keys", 1, delete_key),
     "template": Case(f"`consume -f` of {RECORDS:,} records, CPU time", "kcat", 1, functools.partial(consume, TEMPLATE, TEMPLATE)),
     "consume-json": Case(f"`consume -o json` of {RECORDS:,} records, CPU time", "kcat", 0.8, functools.partial(consume, ["-o", "json"], ["-J"])),
     "until-end": Case(f"`consume --until-end` of {READ_PARTITIONS:,} partitions, CPU time", "`--count`", 1.5, until_end),

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use futures_util::future::join_all;
 use millrace_client::units;
 use serde_json::{Value, json};
 
@@ -71,7 +72,8 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
     let mut newest = None;
     let mut has_explained = false;
     let results = loop {
-        let results = check(newest.as_ref().unwrap_or(session), args).await;
+        let current = newest.as_ref().unwrap_or(session);
+        let results = join_all(args.groups.iter().map(|name| check(current, name, &args.topics))).await;
         let Some((group, pending)) =
             args.groups.iter().zip(&results).find(|(_, result)| **result != Progress::CaughtUp)
         else {
@@ -90,7 +92,7 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
         if results.iter().any(is_unknown) {
-            newest = newest.as_ref().unwrap_or(session).reconnect().await.ok().or(newest);
+            newest = current.reconnect().await.ok().or(newest);
         }
     };
 
@@ -106,19 +108,14 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
     }
 }
 
-async fn check(session: &Session, args: &WaitArgs) -> Vec<Progress> {
-    let mut results = Vec::new();
-    for name in &args.groups {
-        let described = read(session, std::slice::from_ref(name)).await;
-        results.push(match described.and_then(|mut groups| groups.remove(0)) {
-            Ok(mut group) => {
-                Histories::new().judge(session, vec![&mut group]).await;
-                progress(&group, &args.topics)
-            }
-            Err(failure) => Progress::Unknown(failure.message),
-        });
+async fn check(session: &Session, name: &String, topics: &[String]) -> Progress {
+    match read(session, std::slice::from_ref(name)).await.and_then(|mut groups| groups.remove(0)) {
+        Ok(mut group) => {
+            Histories::new().judge(session, vec![&mut group]).await;
+            progress(&group, topics)
+        }
+        Err(failure) => Progress::Unknown(failure.message),
     }
-    results
 }
 
 /// The progress in `topics`, or else in all topics that the members have not dropped.
