@@ -186,7 +186,7 @@ def measure_many_partitions(cluster):
 
 
 def measure(program, rounds):
-    with Cluster(program, BROKERS) as cluster, cluster.log.open("a") as log:
+    with Cluster(program, BROKERS, is_synced=True) as cluster, cluster.log.open("a") as log:
         clients = []
         try:
             cluster.create("failover", 1)
@@ -212,10 +212,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10, help=f"killed Millrace leaders (Kafka: {KAFKA_ROUNDS} at most)")
     parser.add_argument("--only", choices=["millrace", "kafka"])
-    parser.add_argument("--records", type=int, help="has no effect: records.py measures records")
     arguments = parser.parse_args()
-    if arguments.records:
-        print("--records has no effect; see tests/bench/records.py --help", file=sys.stderr)
     isolate()
     create_network()
     contenders = {

@@ -89,10 +89,9 @@ def main() -> None:
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
     with contextlib.ExitStack() as stack:
         programs = {name: program for name, program in CONTENDERS.items() if program or not arguments.without_kafka}
-        clusters = {name: stack.enter_context(Cluster(program, 3, brokers.RETENTION)) for name, program in programs.items()}
+        clusters = {name: stack.enter_context(Cluster(program, 3, brokers.RETENTION, is_synced=True)) for name, program in programs.items()}
         for cluster in clusters.values():
             processes.move(cluster.pids, BOTH_CPUS)
-            cluster.skip_internal_syncs()
             for kind in KINDS:
                 cluster.create(kind, load.PARTITIONS, brokers.SMALL_SEGMENTS)
         result = measure(stack.enter_context(contextlib.closing(Client(clusters))), arguments)
