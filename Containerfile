@@ -19,6 +19,7 @@ USER 1000:1000
 WORKDIR /var/lib/millrace
 VOLUME /var/lib/millrace
 ENV PATH=/usr/local/bin:/bin \
+    OPENSSL_armcap=~0x20000 \
     MILLRACE_PROPERTIES=/etc/millrace/server.properties \
     KAFKA_ADVERTISED_HOST_NAME=localhost
 EXPOSE 9092 9644 8080

@@ -21,7 +21,7 @@ PROGRAM = COMPILED or PACKAGE / "target/release/bare_loop"
 MANIFEST = f"""
 package = {{ name = "bare_loop", edition = "2024" }}
 bin = [{{ name = "bare_loop", path = "{compare.ROOT}/tests/examples/bare_loop/main.rs" }}]
-dependencies = {{ ring = "0.17", snap = "1" }}
+dependencies = {{ aws-lc-rs = "1.20", snap = "1" }}
 workspace = {{}}
 """
 TOPICS = ["load", "wide", "stored"]

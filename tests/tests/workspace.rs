@@ -324,7 +324,7 @@ fn features_in_build(packages: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
 fn a_program_behaves_the_same_if_it_is_built_alone() {
     // These crates and features only add items, or group other features.
     const ADDITIONS: &str = "clap/unstable-ext clap_builder/unstable-ext either futures-channel futures-util \
-        getrandom/std getrandom/sys_rng hyper-rustls num-integer/default regex-automata/nfa regex-automata/perf ring/std \
+        getrandom/std getrandom/sys_rng hyper-rustls num-integer/default regex-automata/nfa regex-automata/perf \
         rustix/stdio serde/alloc serde_json/alloc slab tokio-util tower tracing/log";
     let programs = ["millrace", "millrace-operator"];
     let together = features_in_build(&programs);

@@ -1,14 +1,12 @@
 //! Verifies JSON Web Tokens with the public keys of their issuer (Kafka's `BrokerJwtValidator`, KIP-768).
 
-use std::sync::Once;
 use std::time::Duration;
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::signature::{self, Verifier};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
-use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use serde_json::Value;
 
 /// The longest token. Those that list a user's groups can have tens of kilobytes.
@@ -61,7 +59,11 @@ impl Key {
         let number =
             |name: &str| text(name).map(|it| it.trim_end_matches('=').replace('+', "-").replace('/', "_"));
         let public = match text("kty").filter(|_| text("use").is_none_or(|usage| usage == "sig"))? {
-            "RSA" => DecodingKey::from_rsa_components(&number("n")?, &number("e")?),
+            "RSA" => {
+                let (n, e) = (BASE64.decode(number("n")?).ok()?, BASE64.decode(number("e")?).ok()?);
+                // Some issuers publish the sign byte of Java's numbers.
+                Ok(DecodingKey::from_rsa_raw_components(n.strip_prefix(&[0]).unwrap_or(&n), &e))
+            }
             "EC" => DecodingKey::from_ec_components(&number("x")?, &number("y")?),
             "OKP" if text("crv")? == "Ed25519" => DecodingKey::from_ed_components(&number("x")?),
             _ => return None,
@@ -185,7 +187,6 @@ impl TokenRules {
 
     /// Checks the types of the claims, the signature, the issuer and the audience.
     fn signed_claims(&self, jwt: &str, keys: &KeySet) -> Result<Value, TokenError> {
-        install_provider();
         let malformed = || {
             let algorithms = "use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
             refused("the token is not a JWT that is signed with a public key", algorithms)
@@ -240,65 +241,10 @@ impl TokenRules {
     }
 }
 
-/// Lets `jsonwebtoken` verify with ring, which TLS uses anyway.
-fn install_provider() {
-    static PROVIDER: CryptoProvider = CryptoProvider {
-        signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
-        verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
-        key_utils: KeyUtils::new_unimplemented(),
-    };
-    static INSTALL: Once = Once::new();
-    INSTALL.call_once(|| {
-        // Fails if the program has installed another provider, which works as well.
-        let _ = PROVIDER.install_default();
-    });
-}
-
-struct RingVerifier(Algorithm, DecodingKey);
-
-impl JwtVerifier for RingVerifier {
-    fn algorithm(&self) -> Algorithm {
-        self.0
-    }
-}
-
-impl Verifier<Vec<u8>> for RingVerifier {
-    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        let verified = match self.1.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, e } => {
-                let parameters = match self.0 {
-                    Algorithm::RS256 => &algorithms::RSA_PKCS1_2048_8192_SHA256,
-                    Algorithm::RS384 => &algorithms::RSA_PKCS1_2048_8192_SHA384,
-                    Algorithm::RS512 => &algorithms::RSA_PKCS1_2048_8192_SHA512,
-                    Algorithm::PS256 => &algorithms::RSA_PSS_2048_8192_SHA256,
-                    Algorithm::PS384 => &algorithms::RSA_PSS_2048_8192_SHA384,
-                    Algorithm::PS512 => &algorithms::RSA_PSS_2048_8192_SHA512,
-                    _ => return Err(signature::Error::new()),
-                };
-                // Some issuers publish the sign byte of Java's numbers.
-                let n = n.strip_prefix(&[0]).unwrap_or(n);
-                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signature)
-            }
-            DecodingKeyKind::SecretOrDer(point) => {
-                let algorithm: &'static dyn algorithms::VerificationAlgorithm = match self.0 {
-                    Algorithm::ES256 => &algorithms::ECDSA_P256_SHA256_FIXED,
-                    Algorithm::ES384 => &algorithms::ECDSA_P384_SHA384_FIXED,
-                    Algorithm::EdDSA => &algorithms::ED25519,
-                    _ => return Err(signature::Error::new()),
-                };
-                UnparsedPublicKey::new(algorithm, point).verify(message, signature)
-            }
-        };
-        verified.map_err(|_| signature::Error::new())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use base64::Engine as _;
-    use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
-    use ring::rand::SystemRandom;
-    use ring::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+    use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::signature::{self as algorithms, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
     use serde_json::json;
 
     use super::*;
@@ -323,7 +269,7 @@ mod tests {
             }
         };
         let document = EcdsaKeyPair::generate_pkcs8(curve, &random).unwrap();
-        let pair = EcdsaKeyPair::from_pkcs8(curve, document.as_ref(), &random).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(curve, document.as_ref()).unwrap();
         let point = &pair.public_key().as_ref()[1..];
         let (x, y) = point.split_at(point.len() / 2);
         let key = json!({ "kid": "k", "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) });

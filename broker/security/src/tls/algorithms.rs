@@ -1,16 +1,17 @@
-//! The algorithms with which the signatures of certificates are verified, and the names of those that ring lacks.
+//! The algorithms with which the signatures of certificates are verified, and the names of those that rustls lacks.
 
 use std::sync::LazyLock;
 
+use aws_lc_rs::signature::{self, RsaParameters, UnparsedPublicKey};
 use der::oid::ObjectIdentifier;
 use der::{Any, Decode as _};
-use ring::signature::{self, RsaParameters, UnparsedPublicKey};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 
 /// The keys that can verify a signature.
-pub(super) const SUPPORTED_KEYS: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
-pub(super) const SUPPORTED_SIGNATURES: &str = "ECDSA with SHA-256 or SHA-384, RSA with SHA-256, SHA-384 or SHA-512, \
-    RSA-PSS with one of these and a salt as long as the hash, or Ed25519";
+pub(super) const SUPPORTED_KEYS: &str = "RSA with 2048 to 8192 bits, P-256, P-384, P-521, Ed25519 or ML-DSA";
+pub(super) const SUPPORTED_SIGNATURES: &str = "ECDSA or RSA with SHA-256, SHA-384 or SHA-512, \
+    RSA-PSS with one of these and a salt as long as the hash, Ed25519, or ML-DSA";
 
 /// The object identifiers in DER. That of SHA-2 lacks its last byte.
 const RSA_PSS: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a";
@@ -18,13 +19,6 @@ const MGF1: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08";
 const SHA2: &[u8] = b"\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02";
 const NULL: &[u8] = b"\x05\x00";
 const SEQUENCE: u8 = 0x30;
-
-/// The cryptography of TLS. ring has no post-quantum key exchange, but decrypts in half the time of aws-lc-rs.
-#[must_use]
-#[expect(deprecated)]
-pub fn default_provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
 
 /// The algorithms of rustls, and RSA-PSS in the other forms of RFC 4055. rustls compares the bytes of identifiers, and
 /// knows only the form that public CAs use.
@@ -91,15 +85,10 @@ pub(super) fn unsupported_key(id: &[u8], key: &[u8]) -> Option<String> {
 
 /// The name of the kind of a public key, if its private key cannot sign a handshake.
 pub(super) fn unsupported_own_key(id: &[u8], key: &[u8]) -> Option<String> {
-    if id.starts_with(RSA_PSS) {
-        return Some("RSA-PSS".to_owned());
-    }
-    let too_large =
-        || rsa_bits(id, key).filter(|bits| *bits > 4096).map(|bits| format!("RSA with {bits} bits"));
-    unsupported_key(id, key).or_else(too_large)
+    if id.starts_with(RSA_PSS) { Some("RSA-PSS".to_owned()) } else { unsupported_key(id, key) }
 }
 
-/// Rounded up to whole bytes, as in ring.
+/// Rounded up to whole bytes.
 fn rsa_bits(id: &[u8], key: &[u8]) -> Option<usize> {
     if id != alg_id::RSA_ENCRYPTION.as_ref() && !id.starts_with(RSA_PSS) {
         return None;
@@ -118,7 +107,6 @@ fn name(id: &[u8]) -> String {
     let name = match oid.as_str() {
         "1.2.840.10045.4.1" => "ECDSA with SHA-1",
         "1.2.840.10045.4.3.1" => "ECDSA with SHA-224",
-        "1.2.840.10045.4.3.4" => "ECDSA with SHA-512",
         "1.2.840.113549.1.1.4" => "RSA with MD5",
         "1.2.840.113549.1.1.5" => "RSA with SHA-1",
         "1.2.840.113549.1.1.14" => "RSA with SHA-224",
@@ -127,7 +115,6 @@ fn name(id: &[u8]) -> String {
         "1.2.840.10045.2.1" => "an elliptic curve without a name",
         "1.3.132.0.10" => "secp256k1",
         "1.3.132.0.33" => "P-224",
-        "1.3.132.0.35" => "P-521",
         "1.3.101.113" => "Ed448",
         _ if oid.starts_with("1.3.36.3.3.2.8.1.1.") => "a Brainpool curve",
         _ => return format!("the algorithm {oid}"),

@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use der::asn1::BitStringRef;
-use der::{Any, Decode as _, Encode as _, Tag, TagNumber};
-use pkcs8::PrivateKeyInfoRef;
 use rustls::client::Resumption;
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
@@ -330,38 +327,25 @@ fn find_certificate<'a>(
     key: &PrivateKeyDer<'_>,
     certificates: &[&'a Certificate],
 ) -> Result<(Arc<dyn SigningKey>, &'a Certificate), String> {
-    let complete = any_supported_type(key).ok();
-    let found = certificates.iter().find_map(|certificate| {
-        let signer =
-            complete.clone().or_else(|| any_supported_type(&with_public_key(key, certificate)?).ok())?;
-        let is_match = signer.public_key()?.as_ref() == certificate.key_info;
-        is_match.then_some((signer, *certificate))
-    });
+    let signer = any_supported_type(key).ok();
+    let public = signer.as_ref().and_then(|signer| signer.public_key());
+    let own = certificates.iter().find(|it| public.as_deref() == Some(&it.key_info));
+    let found = signer.clone().zip(own.copied());
     found.ok_or_else(|| match certificates.first() {
         None => "contains no certificate".to_owned(),
-        Some(first) if complete.is_some() => {
+        Some(first) if signer.is_some() => {
             format!("the key does not match the certificate {}", first.subject)
         }
         Some(first) => {
-            let (subject, supported) =
-                (&first.subject, "RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519");
+            let subject = &first.subject;
             match unsupported_own_key(&first.key_algorithm, &first.key) {
                 Some(kind) => {
-                    format!("the certificate {subject} has a key of the kind {kind}; use {supported}")
+                    format!("the certificate {subject} has a key of the kind {kind}; use {SUPPORTED_KEYS}")
                 }
-                None => format!("the key does not match the certificate {subject}, or is not {supported}"),
+                None => {
+                    format!("the key does not match the certificate {subject}, or is not {SUPPORTED_KEYS}")
+                }
             }
         }
     })
-}
-
-/// Java stores a key on an elliptic curve without its public key. ring needs that, and checks that it fits.
-fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate) -> Option<PrivateKeyDer<'static>> {
-    let info = PrivateKeyInfoRef::from_der(key.secret_der()).ok()?;
-    // RFC 5915: the version, the private key, the curve as `[0]`, and the public key as `[1]`.
-    let mut fields = Vec::<Any>::from_der(info.private_key.as_bytes()).ok()?;
-    fields.truncate(2);
-    let public = BitStringRef::from_bytes(&certificate.key).ok()?.to_der().ok()?;
-    fields.push(Any::new(Tag::ContextSpecific { constructed: true, number: TagNumber(1) }, public).ok()?);
-    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
 }

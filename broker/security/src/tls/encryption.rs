@@ -1,5 +1,7 @@
 //! Decrypts keys and certificates with a password: PBES2 (RFC 8018), the older schemes of PKCS12 (RFC 7292), and that of JKS.
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use aws_lc_rs::hmac;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _};
 use der::oid::ObjectIdentifier;
@@ -9,8 +11,6 @@ use pkcs8::pkcs5::pbes2;
 use pkcs8::spki::AlgorithmIdentifierOwned;
 use pkcs12::kdf::{Pkcs12KeyType, derive_key};
 use pkcs12::pbe_params::{Pbes2Params, Pkcs12PbeParams};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use ring::hmac;
 use sha1::Sha1;
 
 /// Java's limit.

@@ -15,7 +15,6 @@ mod store;
 mod tests;
 mod verifier;
 
-pub use algorithms::default_provider;
 pub use authority::{Authority, AuthorityError, KeyAndCertificate, Subject};
 pub use certificate::Certificate;
 pub use credentials::{Credentials, Usage};

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::{PrincipalMapper, TlsError, default_provider};
+use super::{PrincipalMapper, TlsError};
 use crate::Secret;
 
 /// Where the images of Apache Kafka and Confluent expect the files that `KAFKA_SSL_KEYSTORE_FILENAME` and the like name.

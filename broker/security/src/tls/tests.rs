@@ -308,7 +308,7 @@ fn unknown_cipher_suites_are_ignored_while_a_usable_one_remains() {
     let loaded = load("TLS_AES_128_GCM_SHA256").unwrap();
     assert_eq!(loaded.warnings()[0].reason, format!("ignoring {old}, which Millrace does not support"));
     let suites = loaded.server().unwrap().crypto_provider().cipher_suites.clone();
-    assert_eq!(suites, [rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256]);
+    assert_eq!(suites, [rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256]);
     let error = load("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").unwrap().server().unwrap_err();
     assert_eq!(error.reason, "has no suite for the versions in ssl.enabled.protocols and an ECDSA key");
 }
@@ -356,4 +356,10 @@ fn a_line_break_at_an_anchor_gives_no_principal() {
     let mapper = PrincipalMapper::parse(r"RULE:^CN=(\w+)$\s/$1/,DEFAULT").unwrap();
     assert_eq!(mapper.name("CN=a\n"), None);
     assert_eq!(mapper.name("CN=a\nb").as_deref(), Some("CN=a\nb"));
+}
+
+#[test]
+fn the_first_key_exchange_is_post_quantum() {
+    let server = keystore(&file("aes.p12"), &[STORE]).unwrap().server().unwrap();
+    assert_eq!(server.crypto_provider().kx_groups[0].name(), rustls::NamedGroup::X25519MLKEM768);
 }

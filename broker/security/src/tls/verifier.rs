@@ -189,7 +189,7 @@ pub fn describe(error: &Error) -> String {
         Error::InvalidCertificate(error) => format!("its certificate {}", describe_certificate(error)),
         Error::NoCertificatesPresented => {
             "it has no certificate, and ssl.client.auth is required; clients also \
-             send none if the truststore lacks their CA, or if their key is not RSA, P-256, P-384 or Ed25519"
+             send none if the truststore lacks their CA, or if their key is of an unsupported kind"
                 .to_owned()
         }
         Error::AlertReceived(alert) => match alert {

@@ -21,6 +21,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
 };
+use rustls::crypto::aws_lc_rs::default_provider;
 use tokio::time::timeout;
 
 use super::{Failure, OBJECT_BYTES_MAX, REQUEST_TIMEOUT};
@@ -42,8 +43,7 @@ impl Http {
     pub(super) fn new() -> Result<Self, rustls::Error> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(Tls::system_certificates());
-        let tls =
-            rustls::ClientConfig::builder_with_provider(Arc::new(millrace_security::tls::default_provider()));
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
         let tls =
             tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         let mut tcp = connect::HttpConnector::new();

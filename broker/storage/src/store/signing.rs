@@ -1,10 +1,10 @@
 //! The cryptography of requests to Amazon S3. Unlike that of the `object_store` crate, it hashes a body in pieces.
 
+use aws_lc_rs::{digest, hmac};
 use object_store::client::{
     CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, Signer, SigningAlgorithm,
 };
 use object_store::{Error, Result};
-use ring::{digest, hmac};
 
 use crate::pieces::pieces;
 

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::rand::{SystemRandom, generate};
+use aws_lc_rs::signature::Ed25519KeyPair;
 use millrace_client::{
     ConfigResource, Consumer, ConsumerConfig, DescribeConfigsOptions, NewTopic, Producer, ProducerConfig,
     Record, ResourceKind, TopicPartition, TopicScope, has_leaders, wait_until,
 };
 use millrace_protocol::ErrorCode;
 use millrace_security::sasl::{ITERATIONS_DEFAULT, SaltedPassword, ScramHash, random_text};
-use ring::rand::{SystemRandom, generate};
-use ring::signature::Ed25519KeyPair;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

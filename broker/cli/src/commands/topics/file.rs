@@ -6,11 +6,11 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use clap::Args;
 use indicatif::ProgressBar;
 use millrace_client::record_json::JsonRecord;
 use millrace_client::{escape, units};
-use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

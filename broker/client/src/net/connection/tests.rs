@@ -1,6 +1,7 @@
 //! Connections to a socket that the test controls.
 
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
+use rustls::crypto::aws_lc_rs::default_provider;
 use tokio::io::DuplexStream;
 
 use super::*;
@@ -105,12 +106,11 @@ async fn frames_that_follow_a_large_one_are_complete() {
 
 #[tokio::test(start_paused = true)]
 async fn the_timeout_of_a_handshake_grows_only_after_timeouts() {
-    let tls =
-        rustls::ClientConfig::builder_with_provider(Arc::new(millrace_security::tls::default_provider()))
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(rustls::RootCertStore::empty())
-            .with_no_client_auth();
+    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
     let mut config = ClientConfig::new("");
     let listener = Arc::new(Listener::default());
     config.connector = Some(listener.clone());

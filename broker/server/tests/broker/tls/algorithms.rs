@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use super::{Secured, assert_fails, millrace, outcome, properties};
 
 const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
+const P224: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-224";
 const P521: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-521";
 const PSS: &str = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest";
 const POLICY: &str = "certificatePolicies=critical,1.2.3.4";
@@ -48,20 +49,23 @@ fn chain(pki: &Pki, name: &str) -> Vec<CertificateDer<'static>> {
 }
 
 #[test]
-fn certificates_that_java_accepts_and_ring_can_verify_connect() {
+fn certificates_that_java_accepts_and_rustls_can_verify_connect() {
     let secured = Secured::start(&["ssl.client.auth=required"]);
     let pki = &secured.pki;
     let bound = "-pkeyopt rsa_pss_keygen_md:sha384 -pkeyopt rsa_pss_keygen_mgf1_md:sha384 \
                  -pkeyopt rsa_pss_keygen_saltlen:48 -sha384";
     create_ca(pki, "rsa", "-newkey rsa:2048");
+    create_ca(pki, "p521", P521);
     create_ca(pki, "pss", &format!("-newkey rsa-pss {PSS}"));
     create_ca(pki, "bound", &format!("-newkey rsa-pss {bound}"));
     issue(pki, "middle", "ca", "", &format!("basicConstraints=critical,CA:TRUE\n{POLICY}"));
-    pki.join("truststore.pem", &["ca.crt", "rsa.crt", "pss.crt", "bound.crt"]);
+    pki.join("truststore.pem", &["ca.crt", "rsa.crt", "p521.crt", "pss.crt", "bound.crt"]);
     secured.wait_for_line("reloaded the certificates");
     let verify = verifier(pki);
     let many_policies = POLICY.to_owned() + &(0..40).map(|it| format!(",1.2.4.{it}")).collect::<String>();
     for (ca, options, extensions) in [
+        ("ca", "-sha512", Pki::LOCAL),
+        ("p521", "", Pki::LOCAL),
         ("rsa", PSS, Pki::LOCAL),
         ("pss", PSS, Pki::LOCAL),
         ("pss", &format!("{PSS} -sha512"), ""),
@@ -89,12 +93,12 @@ fn certificates_that_java_accepts_and_ring_can_verify_connect() {
 #[test]
 fn other_certificates_are_refused_in_words() {
     let pki = Pki::default();
-    create_ca(&pki, "p521", P521);
+    create_ca(&pki, "p224", P224);
     create_ca(&pki, "small", "-newkey rsa:1024");
     create_ca(&pki, "rsa", "-newkey rsa:2048");
-    create_ca(&pki, "twin", &format!("{P256} -sha512"));
+    create_ca(&pki, "twin", &format!("{P256} -sha224"));
     pki.run("openssl req -x509 -key twin.key -subj /CN=ca -out twin.crt");
-    issue(&pki, "middle", "ca", "-sha512", "basicConstraints=CA:TRUE");
+    issue(&pki, "middle", "ca", "-sha224", "basicConstraints=CA:TRUE");
     issue(
         &pki,
         "strict",
@@ -103,21 +107,21 @@ fn other_certificates_are_refused_in_words() {
         "basicConstraints=CA:TRUE\npolicyConstraints=critical,requireExplicitPolicy:0",
     );
     issue(&pki, "mail", "ca", "", "basicConstraints=CA:TRUE\nextendedKeyUsage=emailProtection");
-    pki.join("truststore.pem", &["ca.crt", "p521.crt", "small.crt", "rsa.crt"]);
+    pki.join("truststore.pem", &["ca.crt", "p224.crt", "small.crt", "rsa.crt"]);
     let verify = verifier(&pki);
     let qualified =
         "certificatePolicies=critical,@policy\n[policy]\npolicyIdentifier=1.2.3\nCPS=http://ca.test";
     let long_salt = "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max";
     for (ca, options, extensions, reason) in [
-        ("ca", "-sha512", Pki::LOCAL, "is signed with ECDSA with SHA-512; Millrace supports only ECDSA with"),
-        ("ca", "-sha512", "", "is signed with ECDSA with SHA-512;"),
+        ("ca", "-sha224", Pki::LOCAL, "is signed with ECDSA with SHA-224; Millrace supports only ECDSA or"),
+        ("ca", "-sha224", "", "is signed with ECDSA with SHA-224;"),
         (
             "middle",
             "",
             Pki::LOCAL,
-            r#"depends on the CA "CN=middle", which is signed with ECDSA with SHA-512;"#,
+            r#"depends on the CA "CN=middle", which is signed with ECDSA with SHA-224;"#,
         ),
-        ("p521", "", Pki::LOCAL, r#"depends on the CA "CN=p521", which has a key of the kind P-521;"#),
+        ("p224", "", Pki::LOCAL, r#"depends on the CA "CN=p224", which has a key of the kind P-224;"#),
         (
             "small",
             "",
@@ -150,12 +154,12 @@ fn the_start_and_the_log_name_what_cannot_be_verified() {
         Secured::start(&["ssl.client.auth=required", "ssl.cipher.suites=OLD,TLS_AES_128_GCM_SHA256"]);
     secured.wait_for_line("ssl.cipher.suites: ignoring OLD, which Millrace does not support");
     let pki = &secured.pki;
-    issue(pki, "bob", "ca", "-sha512", Pki::LOCAL);
+    issue(pki, "bob", "ca", "-sha224", Pki::LOCAL);
     assert_fails(
         millrace("topics list", secured.tls, &properties(pki, Some("bob"))),
         "does not accept our certificate",
     );
-    secured.wait_for_line("its certificate is signed with ECDSA with SHA-512");
+    secured.wait_for_line("its certificate is signed with ECDSA with SHA-224");
     let suites = ["ssl.cipher.suites=TLS_AES_128_GCM_SHA256,OLDER".to_owned()];
     let without_certificate = [&properties(pki, None)[..], &suites].concat();
     assert_fails(
@@ -163,20 +167,20 @@ fn the_start_and_the_log_name_what_cannot_be_verified() {
         "warning: ssl.cipher.suites: ignoring OLDER",
     );
 
-    create_ca(pki, "p521", P521);
-    create_ca(pki, "sha512", &format!("{P256} -sha512"));
-    pki.join("truststore.pem", &["ca.crt", "p521.crt", "sha512.crt"]);
-    secured.wait_for_line("truststore.pem: the certificate CN=p521 has a key of the kind P-521");
-    secured.wait_for_line("truststore.pem: the CA CN=sha512 has signed itself with ECDSA with SHA-512");
+    create_ca(pki, "p224", P224);
+    create_ca(pki, "sha224", &format!("{P256} -sha224"));
+    pki.join("truststore.pem", &["ca.crt", "p224.crt", "sha224.crt"]);
+    secured.wait_for_line("truststore.pem: the certificate CN=p224 has a key of the kind P-224");
+    secured.wait_for_line("truststore.pem: the CA CN=sha224 has signed itself with ECDSA with SHA-224");
     secured.connect(Some("alice")).call().unwrap();
 
-    pki.join("p521.pem", &["p521.key", "p521.crt"]);
+    pki.join("p224.pem", &["p224.key", "p224.crt"]);
     for (keystore, cause) in [
-        ("broker.pem", "no client can be verified: the certificate CN=p521 has a key of the kind P-521"),
-        ("p521.pem", "the certificate CN=p521 has a key of the kind P-521; use RSA"),
+        ("broker.pem", "no client can be verified: the certificate CN=p224 has a key of the kind P-224"),
+        ("p224.pem", "the certificate CN=p224 has a key of the kind P-224; use RSA"),
     ] {
         let settings =
-            "listeners=SSL://localhost:1\nssl.client.auth=required\nssl.truststore.location=p521.crt";
+            "listeners=SSL://localhost:1\nssl.client.auth=required\nssl.truststore.location=p224.crt";
         pki.write("server.properties", &format!("{settings}\nssl.keystore.location={keystore}"));
         let mut command = Command::new(paths::millrace());
         assert_fails(
