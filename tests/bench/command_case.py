@@ -100,6 +100,7 @@ class Broker(brokers.Cluster):
         return [
             *super().common_settings(protocol),
             f"http.api.listen=127.0.0.1:{self.api_port}",
+            "http.api.listener.name=PLAINTEXT",
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,DISTANT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             f"listeners=PLAINTEXT://{broker.bootstrap},DISTANT://127.0.0.1:{self.target_port},CONTROLLER://127.0.0.1:{broker.controller_port}",
             f"advertised.listeners=PLAINTEXT://{broker.bootstrap},DISTANT://{self.distant}",

@@ -31,7 +31,7 @@ import sys
 from confluent_kafka import Consumer, Producer
 settings, count = {"bootstrap.servers": sys.argv[1]}, 0
 consumer = Consumer({**settings, "group.id": sys.argv[2], "auto.offset.reset": "earliest"})
-producer = Producer({**settings, "queue.buffering.max.messages": 0, "partitioner": "murmur2"})
+producer = Producer({**settings, "queue.buffering.max.messages": 0})
 consumer.subscribe(["orders"])
 while count < int(sys.argv[3]):
     for record in consumer.consume(1000, 1):
@@ -166,7 +166,7 @@ def repartition(broker: Broker) -> tuple[Run, Run]:
         took = timed(PYTHON, "-c", REPARTITION, broker.bootstrap, target(), RECORDS)
         return expect(took, int(took.output), RECORDS)
 
-    options = ["--repartition", "--partitioner", "murmur2", "--state-dir", broker.directory]
+    options = ["--repartition", "--partitioner", "crc32", "--state-dir", broker.directory]
     return lambda: written(broker, RECORDS, "topics", "copy", "orders", target(), *options), in_python
 
 

@@ -6,6 +6,7 @@ worker runs from its first task to its last one. No process is pinned, because t
 The first worker of Millrace has as many child processes as Celery's default one.
 
 With --results, the peer is django-tasks-db. Both store their tasks in SQLite, and a round enqueues them in one transaction.
+Only then does the broker sync, because Redis does not.
 """
 
 import argparse
@@ -86,9 +87,9 @@ def main() -> None:
     results: dict[str, list[tuple[float, float, float]]] = {name: [] for name in (WITH_RESULTS if arguments.results else WORKERS)}
     with contextlib.ExitStack() as stack:
         directory, api = Path(stack.enter_context(brokers.temporary_directory())), f"127.0.0.1:{free_port()}"
-        millrace = stack.enter_context(contextlib.closing(Millrace(directory / "millrace", {"http.api.listen": api})))
+        millrace = stack.enter_context(contextlib.closing(Millrace(directory / "millrace", {"http.api.listen": api}, is_synced=arguments.results)))
         redis = stack.enter_context(contextlib.closing(Redis(directory / "redis")))
-        millrace.start().skip_internal_syncs()
+        millrace.start()
         variables = {
             "MILLRACE_URL": f"http://{api}",
             "REDIS_URL": f"redis://{redis.bootstrap}",
@@ -97,6 +98,7 @@ def main() -> None:
         if arguments.results:
             variables["DATABASE"] = str(directory / "tasks.sqlite3")
         else:
+            millrace.skip_internal_syncs()
             redis.launch().wait_until(bool)
         for _ in range(arguments.rounds):
             for name, figures in results.items():

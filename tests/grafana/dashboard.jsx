@@ -15,6 +15,8 @@ const timeRange = { from: data.dateTime(from * 1000), to: data.dateTime(to * 100
 const COLUMN = (window.innerWidth - 8) / 24;
 const LINE = 38;
 const GAP = 8;
+// The line of controls above the panels.
+const TOP = LINE + GAP;
 
 // Grafana registers these when it starts.
 const registered = (id, process, custom = false) => ({
@@ -113,7 +115,7 @@ function Content({ panel, width, height }) {
 function Panel({ panel }) {
   const { x, y, w, h } = panel.gridPos;
   const [width, height] = [w * COLUMN - GAP, h * LINE - GAP];
-  const style = { position: "absolute", left: GAP + x * COLUMN, top: GAP + y * LINE, width, height };
+  const style = { position: "absolute", left: GAP + x * COLUMN, top: TOP + y * LINE, width, height };
   if (panel.type === "row") return <h5 style={{ ...style, lineHeight: `${height}px` }}>{panel.title}</h5>;
   return (
     <div style={style}>
@@ -124,9 +126,20 @@ function Panel({ panel }) {
   );
 }
 
+// Grafana has a switch for each annotation there.
+function Legend() {
+  const line = (color) => ({ borderLeft: `2px dashed ${theme.visualization.getColorByName(color)}`, paddingLeft: GAP, marginRight: 3 * GAP });
+  return (
+    <div style={{ padding: `0 ${2 * GAP}px`, lineHeight: `${TOP}px` }}>
+      {board.annotations.list.map(({ name, iconColor }) => <span key={name} style={line(iconColor)}>{name}</span>)}
+    </div>
+  );
+}
+
 createRoot(document.body.appendChild(document.createElement("main"))).render(
   <data.ThemeContext.Provider value={theme}>
     <GlobalStyles />
+    <Legend />
     {board.panels.map((panel) => <Panel key={panel.id} panel={panel} />)}
   </data.ThemeContext.Provider>,
 );

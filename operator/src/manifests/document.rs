@@ -99,12 +99,13 @@ fn with_hint(text: &str, error: &serde_yaml::Error) -> anyhow::Error {
     let mut lines = (1..).zip(text.lines()).take(line).skip(line.saturating_sub(2));
     let found = lines.find_map(|(number, line)| {
         let indentation = &line[..line.len() - line.trim_start().len()];
-        Some((number, indentation.chars().find(|letter| *letter != ' ')?))
+        let is_odd = |letter: &char| letter.is_whitespace() && !letter.is_ascii();
+        Some((number, indentation.chars().find(|letter| *letter != ' ').or(line.chars().find(is_odd))?))
     });
     match found {
         Some((number, '\t')) => anyhow!("{error}; line {number} is indented with a tab, use spaces"),
         Some((number, letter)) => {
-            anyhow!("{error}; line {number} is indented with U+{:04X}, use spaces", u32::from(letter))
+            anyhow!("{error}; line {number} has U+{:04X} in place of a space", u32::from(letter))
         }
         None => anyhow!("{error}"),
     }

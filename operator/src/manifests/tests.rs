@@ -84,6 +84,7 @@ fn errors_name_the_cause_and_the_line_in_the_file() {
         ("{\"a\": 1,\n\"a\": 2}".into(), "duplicate key \"a\"", 4),
         ("{\"a\": 1}\n{\"a\" 2}".into(), "expected `:`", 4),
         ("a:\n\tb: 1".into(), "indented with a tab", 4),
+        ("a:\u{a0}1\nb: 2".into(), "has U+00A0 in place of a space", 3),
         ("a: {{ .Values.a }}".into(), "template", 3),
         ("a: .inf".into(), "not finite", 3),
         ("a: {<<: 5}".into(), "<< needs a mapping", 3),

@@ -9,7 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -52,9 +52,10 @@ time.sleep(86400)
 """
 # The logs of a pod end with the pod, so the members write their waits to a topic.
 MEMBER = """
-import signal, time
+import signal, sys, time
 from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer
 
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 time.sleep(START_S)
 stopping = []
 signal.signal(signal.SIGTERM, lambda *_: stopping.append(True))
@@ -175,12 +176,13 @@ def run(kafka: KafkaNamespace, case: Case, delay_s: int) -> dict[Figure, float]:
     print("\n  ".join([f"\n{case}:", *notes]), file=sys.stderr, flush=True)
     kafka.kubectl(f"delete consumergroup/{case.name} deployment/{case.name} deployment/{case.name}-writer")
 
-    reports = map(str.split, millrace(kafka, "consume waits --from-beginning --until-end").splitlines())
-    waits = [float(wait) for name, written, wait in reports if name == case.name and float(written) >= step_at]
-    assert len(waits) > 0.9 * case.after * 60 * case.minutes, f"{case} has read only {len(waits)} records"
+    read = lambda topic: millrace(kafka, f"consume {topic} --from-beginning --until-end").splitlines()
+    waits = [(written, float(wait)) for name, written, wait in map(str.split, read("waits")) if name == case.name and float(written) >= step_at]
+    missing = {written for written in read(case.name) if float(written) >= step_at} - {written for written, _ in waits}
+    assert not missing, f"{case} has not read {len(missing)} records"
     return {
         "first decision, s": next((at for at, replicas in sizes if replicas > before), end_at) - step_at,
-        "worst wait, s": max(waits),
+        "worst wait, s": max(wait for _, wait in waits),
         "pod-minutes": case.minutes * sum(replicas for _, replicas in sizes) / len(sizes),
     }
 
@@ -195,6 +197,8 @@ def test_autoscaling(shell: Shell, operator: Namespace, local_node: object) -> N
         kafka.apply(topic("waits", partitions=1))
         kafka.wait_ready("topic/waits")
         runs = {case: pool.submit(run, kafka, case, turn * STAGGER_S) for turn, case in enumerate(cases)}
+        for done in as_completed(runs.values()):
+            print(done.exception() or done.result(), file=sys.stderr, flush=True)
 
     print(f"\nMeasured on {datetime.datetime.now(datetime.UTC).date()}: {compare.machine()}.\n")
     print("| case | figure | measured | target |\n|---|---|---|---|")

@@ -243,6 +243,8 @@ fn a_topic_with_two_replicas_in_a_new_cluster_has_warnings_before_a_broker_stops
 
     assert_eq!(output(&cluster, "topics create pair --replicas 2").2, warning);
     assert_eq!(output(&cluster, "topics create chosen --replicas 2 --config min.insync.replicas=2").2, "");
+    let for_queue = output(&cluster, "queues create pairs --replicas 2 --dry-run").2;
+    assert!(for_queue.contains(&warning.replace("'pair'", "'dlq.pairs'")), "{for_queue}");
     let health = ok(&cluster, "cluster health --wait");
     assert_eq!(
         health.matches("refuse writes while one broker is down: 1, such as pair").count(),

@@ -16,6 +16,7 @@ use millrace_protocol::groups::GroupKind;
 
 use super::groups::offsets::{check_members, commit};
 use super::groups::share::{dead_letter_prefix, start_offsets};
+use crate::cluster::replication::fault_tolerance;
 use crate::records::position::Position;
 use crate::records::target::find;
 use crate::session::Session;
@@ -82,25 +83,25 @@ pub(crate) async fn plan(
     })
 }
 
-/// A new topic gets the partitions and replicas of `layout`.
+/// A new topic gets the partitions and replicas of `layout`. Returns a warning about them.
 pub(crate) async fn send(
     session: &Session,
     change: &QueueChange,
     layout: &NewTopic,
     validate_only: bool,
-) -> Result<(), ClientError> {
+) -> Result<Option<String>, ClientError> {
     let (admin, name, settings) = (session.admin(), change.name.clone(), change.settings.clone());
     if change.action == QueueAction::CreateTopic {
         let topic = NewTopic { name, configs: settings, ..layout.clone() };
-        let results = admin.create_topics(vec![topic], validate_only).await?;
-        return results.into_iter().try_for_each(|(_, result)| result.map(drop));
+        let mut results = admin.create_topics(vec![topic], validate_only).await?.into_iter();
+        return results.try_fold(None, |_, (name, created)| Ok(fault_tolerance(&name, &created?)));
     }
 
     let set = |(name, value)| AlterConfigOp { name, op: AlterOp::Set, value: Some(value) };
     let request =
         vec![(ConfigResource { kind: kind(change), name }, settings.into_iter().map(set).collect())];
     let results = admin.incremental_alter_configs(request, validate_only).await?;
-    results.into_iter().try_for_each(|(_, result)| result)
+    results.into_iter().try_for_each(|(_, result)| result).map(|()| None)
 }
 
 pub(crate) fn failure(change: &QueueChange, error: ClientError) -> Failure {

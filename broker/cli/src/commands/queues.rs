@@ -10,6 +10,7 @@ use millrace_metadata::config::queue_setup::{
     default_dead_letter_topic,
 };
 use millrace_metadata::config::{DEAD_LETTER_TOPIC, SHARE_OFFSET_RESET, ShareOffsetReset};
+use millrace_metadata::controller::validate_topic_name;
 use millrace_metadata::image::SHARE_VERSION;
 use serde_json::json;
 
@@ -103,7 +104,8 @@ pub(super) async fn run(session: &Session, args: QueuesArgs, screen: &mut Screen
         ..NewTopic::default()
     };
     for change in &changes {
-        send(session, change, &layout, true).await.map_err(|error| failure(change, error))?;
+        let warning = send(session, change, &layout, true).await.map_err(|error| failure(change, error))?;
+        warning.into_iter().for_each(|warning| screen.warn(warning));
     }
 
     if !args.dry_run {
@@ -168,9 +170,9 @@ async fn names(
             "by default, brokers write dead letters only to topics whose names start with '{prefix}'"
         ));
     }
-    if let Some(name) = [&topic, &dead_letters].into_iter().find(|name| !name.is_ascii()) {
+    if let Some(name) = [&topic, &dead_letters].into_iter().find(|name| validate_topic_name(name).is_err()) {
         return Err(Failure::new(format!("'{name}' cannot be the name of a topic"))
-            .hint("choose names in ASCII with --topic and --dead-letters"));
+            .hint("choose names of letters, digits, '.', '_' and '-' with --topic and --dead-letters"));
     }
     state.dead_letter_prefix = known.unwrap_or_default();
     Ok((topic, dead_letters))

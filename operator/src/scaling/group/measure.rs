@@ -16,7 +16,7 @@ use crate::kafka::topics::count;
 const WRITE_WINDOW: Duration = Duration::from_secs(60);
 /// A rise of the write rate must last for three polls, so that a single batch does not look like one.
 const RISE_WINDOW: Duration = Duration::from_secs(14);
-/// A reconcile between two polls repeats the last observation, which would look like a pause of the producers.
+/// A shorter interval follows a late reconcile, and has the records of a whole poll.
 const RISE_INTERVAL_MIN: Duration = Duration::from_secs(4);
 /// A write rate has risen if it is this multiple of its average.
 const RISE_MIN: f64 = 1.25;
@@ -158,6 +158,8 @@ impl BusyMember {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Measurements {
     sampled_at: Option<Instant>,
+    /// The sum of all offsets in the last sample.
+    offsets: i128,
     pub(super) partitions: BTreeMap<TopicPartition, PartitionLoad>,
     /// The records that were written to all partitions since the first sample.
     written: i64,
@@ -182,14 +184,18 @@ pub(super) struct Measurements {
 
 impl Measurements {
     pub(super) fn sample(&mut self, group: &GroupObservation, now: Instant) {
+        let positions = group.positions.values();
+        let offsets = positions.flat_map(|it| [it.end, it.committed.unwrap_or(0)]).map(i128::from).sum();
         match self.sampled_at.map(|before| now - before) {
             Some(interval) if interval < SAMPLE_INTERVAL_MIN => return,
+            // A reconcile between two polls repeats the last observation, which would look like a pause of the producers.
+            Some(interval) if offsets == self.offsets && interval.as_secs_f64() < POLL_SECONDS => return,
             // The brokers were unreachable, probably also for the members.
             Some(interval) if interval > WRITE_WINDOW => *self = Self::default(),
             _ => {}
         }
 
-        self.sampled_at = Some(now);
+        (self.sampled_at, self.offsets) = (Some(now), offsets);
         if let Some(count) = group.partitions
             && self.partition_count.replace(count).is_some_and(|before| (1..count).contains(&before))
         {
@@ -519,5 +525,19 @@ mod tests {
             measurements.partitions.values().map(|load| load.advance).sum::<i64>()
         };
         assert_eq!((advance(0), advance(4990)), (4900, 0));
+    }
+
+    #[test]
+    fn a_reconcile_between_two_polls_does_not_hide_a_rise() {
+        let (mut measurements, began) = (Measurements::default(), Instant::now());
+        for second in (0..=75_i64).filter(|second| second % 5 == 0 || *second == 69) {
+            // The rate rises from 3 to 12 records per second after a minute.
+            let polled = second / 5 * 5;
+            let position = Position { end: 3 * polled + 9 * (polled - 60).max(0), ..Position::default() };
+            let positions = [(TopicPartition::new("t", 0), position)].into();
+            let group = GroupObservation { positions, ..GroupObservation::default() };
+            measurements.sample(&group, began + Duration::from_secs(second.unsigned_abs()));
+        }
+        assert_eq!(measurements.risen_write_rate(), Some(12.0));
     }
 }

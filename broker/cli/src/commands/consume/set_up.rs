@@ -54,7 +54,7 @@ pub(super) async fn set_up(
     while let Some(change) = plan.changes.pop_front() {
         let is_topic = change.action == QueueAction::CreateTopic;
         match send(session, &change, &NewTopic::default(), false).await {
-            Ok(()) => wait_until_visible(session, &change).await,
+            Ok(_) => wait_until_visible(session, &change).await,
             Err(error) if plan.recovers(&change, error.code()) => {}
             // Without a topic that the group names already, dead letters only wait, which `cluster health` shows.
             Err(_) if is_topic && !plan.filled.contains(&DEAD_LETTER_TOPIC) => {}

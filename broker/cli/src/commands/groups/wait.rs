@@ -74,17 +74,16 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
     let results = loop {
         let current = newest.as_ref().unwrap_or(session);
         let results = join_all(args.groups.iter().map(|name| check(current, name, &args.topics))).await;
-        let Some((group, pending)) =
-            args.groups.iter().zip(&results).find(|(_, result)| **result != Progress::CaughtUp)
-        else {
+        // A misspelled name looks like a group whose first member has not joined yet.
+        let is_unknown = |result: &Progress| matches!(result, Progress::Unknown(_));
+        let pending = args.groups.iter().zip(&results).filter(|(_, result)| **result != Progress::CaughtUp);
+        let Some((group, pending)) = pending.min_by_key(|(_, result)| !is_unknown(result)) else {
             break results;
         };
         if started.elapsed() >= args.timeout {
             break results;
         }
 
-        // A misspelled name looks like a group whose first member has not joined yet.
-        let is_unknown = |result: &Progress| matches!(result, Progress::Unknown(_));
         if !has_explained && (is_unknown(pending) || screen.is_terminal()) {
             has_explained = true;
             screen.note(format!("waiting; {}", pending.line(group)));
