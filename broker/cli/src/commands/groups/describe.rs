@@ -68,21 +68,27 @@ pub(super) async fn run(
 }
 
 /// Fails for a group that does not exist.
-pub(super) async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
+async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
+    let mut groups = find(session, names).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    read_lags(session, &mut groups).await?;
+    Ok(groups)
+}
+
+/// The groups without their lags. The outer error is that of a group that does not exist.
+pub(super) async fn find(session: &Session, names: &[String]) -> Vec<Result<Described, Failure>> {
     let mut groups = Vec::with_capacity(names.len());
     for (name, group) in describe_any(session, names.to_vec()).await {
         let declared =
             if is_missing(&group) { describe_declared(session.admin(), &name).await } else { None };
         groups.push(match declared.map_or(group, Ok) {
             Err(error) if error.is_retriable() => {
-                Err(Failure::with_context(format!("group '{name}'"), error)
-                    .hint("its coordinator is not available; `millrace cluster health` shows why"))
+                Ok(Err(Failure::with_context(format!("group '{name}'"), error)
+                    .hint("its coordinator is not available; `millrace cluster health` shows why")))
             }
-            group => Ok(GroupLag::new(existing(session, &name, group).await?)),
+            group => existing(session, &name, group).await.map(|group| Ok(GroupLag::new(group))),
         });
     }
-    read_lags(session, &mut groups).await?;
-    Ok(groups)
+    groups
 }
 
 fn show(groups: &[Described], args: &DescribeArgs, screen: &mut Screen<'_>) {

@@ -3,13 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use futures_util::future::join_all;
 use millrace_client::units;
 use serde_json::{Value, json};
 
-use super::describe::read;
+use super::describe::find;
 use super::verdict::Histories;
-use crate::cluster::groups::lag::{GroupLag, PartitionLag};
+use crate::cluster::groups::lag::{GroupLag, PartitionLag, read_lags};
 use crate::session::{Session, completion};
 use crate::terminal::failure::Failure;
 use crate::terminal::screen::Screen;
@@ -73,7 +72,7 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
     let mut has_explained = false;
     let results = loop {
         let current = newest.as_ref().unwrap_or(session);
-        let results = join_all(args.groups.iter().map(|name| check(current, name, &args.topics))).await;
+        let results = check(current, args).await;
         // A misspelled name looks like a group whose first member has not joined yet.
         let is_unknown = |result: &Progress| matches!(result, Progress::Unknown(_));
         let pending = args.groups.iter().zip(&results).filter(|(_, result)| **result != Progress::CaughtUp);
@@ -107,14 +106,18 @@ pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<
     }
 }
 
-async fn check(session: &Session, name: &String, topics: &[String]) -> Progress {
-    match read(session, std::slice::from_ref(name)).await.and_then(|mut groups| groups.remove(0)) {
-        Ok(mut group) => {
-            Histories::new().judge(session, vec![&mut group]).await;
-            progress(&group, topics)
-        }
-        Err(failure) => Progress::Unknown(failure.message),
+async fn check(session: &Session, args: &WaitArgs) -> Vec<Progress> {
+    let mut groups = Vec::from_iter(find(session, &args.groups).await.into_iter().map(Result::flatten));
+    if let Err(failure) = read_lags(session, &mut groups).await {
+        groups.fill(Err(failure));
     }
+    Histories::new().judge(session, groups.iter_mut().flatten().collect()).await;
+
+    let results = groups.into_iter().map(|group| match group {
+        Ok(group) => progress(&group, &args.topics),
+        Err(failure) => Progress::Unknown(failure.message),
+    });
+    results.collect()
 }
 
 /// The progress in `topics`, or else in all topics that the members have not dropped.
