@@ -69,9 +69,9 @@ def check_demo(user, demo, port):
     until("the topic has grown", lambda: printed.query('kafka_topic_partitions{topic="logss"} >= 4'), 2 * DEADLINE_S, 1)
     printed.wait('kafka_consumergroup_members{consumergroup="store-logs"} >= 4')
     printed.wait('sum(kafka_consumergroup_lag{consumergroup="store-logs"}) < 1000')
-    # The members have followed a burst up and down, and no order was late.
+    # The members have followed the first burst up and down, and no order was late. The second burst may have begun by now.
     members = 'max(kafka_consumergroup_members{consumergroup="ship-orders"})'
-    printed.wait(f"{members} == 1 and max_over_time({members}[10m:5s]) > 2")
+    printed.wait(f"max_over_time(({members} == 1 and max_over_time({members}[10m:5s]) > 2)[10m:5s])")
     printed.wait('max(max_over_time(millrace_group_wait_seconds{group="ship-orders"}[30m])) < 60')
     # The operator stops the workers of the empty queue, and starts them again for the next jobs.
     workers = 'max(millrace_share_group_members{group="thumbnails"})'
