@@ -238,7 +238,8 @@ fn the_page_of_metrics_is_current() {
 
 Each broker serves these at `/metrics` on port 9644 (`http.listen`). Names that start with `kafka_` are those that \
 dashboards for kafka_exporter, kafka-lag-exporter and Strimzi query. The leader of a partition reports its series, or the active \
-controller while it has none, and the coordinator of a group reports those of the group, so scrape all brokers. As in Kafka, followers also report \
+controller while it has none, and the coordinator of a group reports those of the group, so scrape all brokers. \
+A partition without a leader has only its numbers of replicas, because its offsets and lags are unknown. As in Kafka, followers also report \
 `kafka_log_log_size` and `kafka_cluster_partition_*`. The operator has \
 [its own metrics](operator-metrics.md).
 
