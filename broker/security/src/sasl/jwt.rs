@@ -296,6 +296,18 @@ mod tests {
     }
 
     #[test]
+    fn the_modulus_of_a_key_may_have_a_sign_byte() {
+        let parse = |n: &[u8]| {
+            let key = Key::parse(&json!({ "kty": "RSA", "n": BASE64.encode(n), "e": "AQAB" })).unwrap();
+            match key.public.kind() {
+                jsonwebtoken::DecodingKeyKind::RsaModulusExponent { n, .. } => n.clone(),
+                jsonwebtoken::DecodingKeyKind::SecretOrDer(_) => panic!("not an RSA key"),
+            }
+        };
+        assert_eq!([parse(&[0, 0xc1, 0]), parse(&[0xc1, 0])], [[0xc1, 0]; 2]);
+    }
+
+    #[test]
     fn each_claim_needs_its_type() {
         let verify = |issuer: Option<&str>, name: &str, value: &Value| {
             let mut claims =
