@@ -178,6 +178,7 @@ def run(kafka: KafkaNamespace, case: Case, delay_s: int) -> dict[Figure, float]:
 
     read = lambda topic: millrace(kafka, f"consume {topic} --from-beginning --until-end").splitlines()
     waits = [(written, float(wait)) for name, written, wait in map(str.split, read("waits")) if name == case.name and float(written) >= step_at]
+    assert len(waits) > 0.9 * case.after * 60 * case.minutes, f"{case} has read only {len(waits)} records"
     missing = {written for written in read(case.name) if float(written) >= step_at} - {written for written, _ in waits}
     assert not missing, f"{case} has not read {len(missing)} records"
     return {
