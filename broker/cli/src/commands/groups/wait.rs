@@ -1,5 +1,6 @@
 //! `millrace groups wait`: waits until groups have caught up. The exit status is the answer.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -67,12 +68,16 @@ impl Progress {
 }
 
 pub(super) async fn run(session: &Session, args: &WaitArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    // A request may name a group only once.
+    let (mut args, mut seen) = (args.clone(), HashSet::new());
+    args.groups.retain(|name| seen.insert(name.clone()));
+
     let started = Instant::now();
     let mut newest = None;
     let mut has_explained = false;
     let results = loop {
         let current = newest.as_ref().unwrap_or(session);
-        let results = check(current, args).await;
+        let results = check(current, &args).await;
         // A misspelled name looks like a group whose first member has not joined yet.
         let is_unknown = |result: &Progress| matches!(result, Progress::Unknown(_));
         let pending = args.groups.iter().zip(&results).filter(|(_, result)| **result != Progress::CaughtUp);
