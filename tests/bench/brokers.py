@@ -133,9 +133,17 @@ class Cluster(contextlib.ExitStack):
         compare.wait_for(lambda: not any(self.directory.glob(f"*/{topic}-*")), f"the deletion of {topic}")
 
     def wait_for_logs(self, topic: str, partitions: int) -> None:
-        """Kafka reports leaders before it has created their logs, and looks idle while a slow disk creates them."""
-        replicas = partitions * len(self.brokers)
-        compare.wait_for(lambda: len(list(self.directory.glob(f"*/{topic}-*"))) >= replicas, f"the logs of {topic}")
+        """Kafka reports leaders before it has created their logs, and looks idle while a slow disk creates them.
+
+        If it refuses a producer's first batch and accepts the second, the first is out of order until it expires (KAFKA-15591).
+        """
+        with contextlib.ExitStack() as stack:
+            connections = [stack.enter_context(broker.connect()) for broker in self.brokers.values()]
+
+            def all_are_led() -> bool:
+                return sum(end >= 0 for connection in connections for end in wire.ends(connection, topic, partitions)) == partitions
+
+            compare.wait_for(all_are_led, f"the logs of {topic}", 300)
 
     def wait_in_sync(self, topic: str) -> None:
         """Waits until all brokers report all replicas as in sync."""

@@ -8,9 +8,7 @@ import json
 import math
 import os
 import signal
-import socket
 import statistics
-import struct
 import subprocess
 import time
 from collections import deque
@@ -28,7 +26,6 @@ from report import progress, ratios, run_parts, spread, table
 from harness.java import KAFKA_4_1
 from harness.process import Process
 
-LIST_OFFSETS = 2
 WINDOW_RECORDS = 400_000
 # The last windows of the warm-up are measured, to see whether MirrorMaker is steady.
 WARM_UP_WINDOWS, WARM_UP_MAX_S = 3, 60
@@ -62,14 +59,6 @@ MIRROR_MAKER = {
 }
 
 
-def ends(connection: socket.socket, topic: str, partitions: int) -> list[int]:
-    """The high watermarks; -1 for a partition that does not exist yet."""
-    head = struct.pack(">i", 1) + wire.text(topic.encode()) + struct.pack(">i", partitions)
-    wanted = b"".join(struct.pack(">iq", partition, -1) for partition in range(partitions))
-    answer = wire.ask(connection, LIST_OFFSETS, 1, struct.pack(">i", -1) + head + wanted)
-    return [-1 if error else offset for _, error, _, offset in sorted(struct.iter_unpack(">ihqq", answer[len(head) :]))]
-
-
 class Copier(contextlib.ExitStack):
     """A process that copies one topic between two brokers of its own."""
 
@@ -81,7 +70,7 @@ class Copier(contextlib.ExitStack):
         with contextlib.ExitStack() as stack:
             self.source, self.target = (stack.enter_context(brokers.Cluster(compare.MILLRACE, 1, SETTINGS)) for _ in range(2))
             self.source_ends, self.target_ends = (
-                functools.partial(ends, stack.enter_context(side.brokers[1].connect()), self.topic, partitions) for side in [self.source, self.target]
+                functools.partial(wire.ends, stack.enter_context(side.brokers[1].connect()), self.topic, partitions) for side in [self.source, self.target]
             )
             self.broker_pids = self.source.pids + self.target.pids
             self.source.create(self.topic, partitions)

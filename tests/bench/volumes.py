@@ -24,8 +24,6 @@ RECORD_BYTES = 300
 # At full speed, a window has this many records for each of its seconds.
 FULL_SPEED_RECORDS_PER_S = 100_000
 SETTLING_S = 10
-# On a slower volume, the sends of Kafka's warm-up expire.
-KAFKA_OPERATIONS_PER_S_MIN = 500
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,6 +89,7 @@ def measure_on_volume(client: load.Client, name: str, cases: list[Case], seconds
         if cluster.is_kafka:
             # Many small requests, so that the JVM compiles their path.
             cluster.create("warm", 12)
+            cluster.wait_for_logs("warm", 12)
             processes.move(cluster.pids, compare.CPUS)
             job = Job(topic="warm", produce=200_000, size=RECORD_BYTES, is_keyed=True, settings={"batch.size": "1000"})
             load.warm(name, lambda: client.run(cluster, job)["seconds"], 5, 30)
@@ -125,14 +124,13 @@ def main() -> None:
             on_volume = [case for case in cases if case.operations_per_s == operations_per_s]
             # Kafka is first, so that the client is warm when Millrace's turn comes.
             for name in reversed(results):
-                if name == "Millrace" or operations_per_s >= KAFKA_OPERATIONS_PER_S_MIN:
-                    results[name] |= measure_on_volume(client, name, on_volume, arguments.seconds)
+                results[name] |= measure_on_volume(client, name, on_volume, arguments.seconds)
 
     figures = [f"{name}: {figure}" for name in results for figure in ["median, p99, ms", "CPU time per record, µs"]]
     rows = [["operations/s", "partitions", "records/s", *figures, "Millrace: writes and flushes/s"]]
     for case in cases:
         setting = [f"{case.operations_per_s:,}", f"{case.partitions:,}", f"{case.rate:,}" if case.rate else "full speed"]
-        measured = [cell for windows in results.values() for cell in (cells(windows[case]) if case in windows else ["–", "–"])]
+        measured = [cell for windows in results.values() for cell in cells(windows[case])]
         rows.append([*setting, *measured, f"{results['Millrace'][case]['operations_per_s']:,.0f}"])
     print(compare.note(f"one window of {arguments.seconds:.0f} s each"), f"{compare.kafka_name()}.\n")
     print(report.table(rows))

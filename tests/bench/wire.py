@@ -1,4 +1,4 @@
-"""Minimal Kafka requests for measuring start times: Metadata v4 and v1, and Produce v3."""
+"""Minimal Kafka requests for the benchmarks, which need no client and no JVM."""
 
 import struct
 
@@ -84,6 +84,14 @@ def partitions(connection, topic):
 def led_partitions(connection, topic):
     """The number of partitions of `topic` that have a leader."""
     return sum(leader >= 0 for leader, _, _ in partitions(connection, topic))
+
+
+def ends(connection, topic, partitions):
+    """The high watermarks; -1 for a partition that this broker does not lead yet."""
+    head = struct.pack(">i", 1) + text(topic.encode()) + struct.pack(">i", partitions)
+    wanted = b"".join(struct.pack(">iq", partition, -1) for partition in range(partitions))
+    answer = ask(connection, 2, 1, struct.pack(">i", -1) + head + wanted)
+    return [-1 if error else offset for _, error, _, offset in sorted(struct.iter_unpack(">ihqq", answer[len(head) :]))]
 
 
 def commits(connection):
