@@ -342,7 +342,7 @@ spec:
                 description: Name of the Secret with the settings for clients.
                 type: string
               unlabelledPasswordSource:
-                description: The SECRET/KEY of passwordFrom if an earlier version of the operator has used it, so that it works without the label millrace.dev/password-source. Otherwise it is empty.
+                description: The SECRET/KEY of passwordFrom if it works without the label millrace.dev/password-source, because it was in use before an upgrade. Otherwise it is empty.
                 type: string
             type: object
         required:

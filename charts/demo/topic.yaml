@@ -3,8 +3,6 @@ kind: Topic
 metadata:
   name: logss
 spec:
-  clusterRef:
-    name: main
   # Too few for store-logs, so the operator adds more. That is safe because the records have no keys; otherwise start with 8.
   partitions: 2
   autoscaling:

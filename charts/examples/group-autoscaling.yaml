@@ -16,8 +16,6 @@ spec:
     maxReplicas: 16
     # A record should wait for at most a minute. The operator measures how many members that takes.
     targetSeconds: 60
-    # Members are removed when fewer have been sufficient for five minutes.
-    stabilizationSeconds: 300
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -240,7 +240,7 @@ pub struct GroupAutoscaling {
     #[schemars(range(min = 1))]
     pub lag_per_replica: i64,
     /// Seconds for which fewer members must be sufficient before some are removed (default: 300). Without
-    /// this field, the members that targetSeconds has added only for a backlog leave when it has gone.
+    /// this field, the members that targetSeconds has added only for a backlog leave after about two minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86_400))]
     pub stabilization_seconds: Option<i32>,

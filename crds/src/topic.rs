@@ -146,9 +146,9 @@ pub enum DeletionPolicy {
 #[serde(rename_all = "camelCase")]
 pub struct TopicAutoscaling {
     /// Maximum number of partitions. Without bytesInPerPartition and lagPerPartition, the topic grows when a
-    /// ConsumerGroup with autoscaling.targetSeconds needs it: when producers write more than 80 % of what one member
-    /// for each partition can read. Without spec.partitions, a new topic starts with this many partitions, up to 16, unless it
-    /// has restoreFrom or a retention.bytes.
+    /// ConsumerGroup with autoscaling.targetSeconds is running out of partitions: its members would be more than 80 %
+    /// busy even with one partition each. Without spec.partitions, a new topic starts with this many partitions, up to 16,
+    /// unless it has restoreFrom or a retention.bytes.
     #[schemars(range(min = 1, max = 100_000))]
     pub max_partitions: i32,
     /// Bytes per second that producers may write to each partition before partitions are added. More than half
@@ -164,7 +164,8 @@ pub struct TopicAutoscaling {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub lag_per_partition: Option<i64>,
-    /// Seconds for which a limit must be exceeded before partitions are added (default: 300).
+    /// Seconds for which a limit must be exceeded before partitions are added (default: 300). With only maxPartitions,
+    /// the topic waits 75 seconds longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 86_400))]
     pub stabilization_seconds: Option<i32>,

@@ -286,8 +286,8 @@ pub struct UserStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub certificate_expiry: Option<String>,
-    /// The SECRET/KEY of passwordFrom if an earlier version of the operator has used it, so that it works without the label
-    /// millrace.dev/password-source. Otherwise it is empty.
+    /// The SECRET/KEY of passwordFrom if it works without the label millrace.dev/password-source, because it was in use
+    /// before an upgrade. Otherwise it is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlabelled_password_source: Option<String>,
     /// Conditions. Ready: the ACLs and quotas match the spec, and the operator could log in with the password or

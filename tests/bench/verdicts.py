@@ -2,6 +2,7 @@
 """Measures what the verdicts on 10,000 groups of 12 partitions add to a broker that has none.
 
 Both brokers run at the same time and take turns with the same requests, so that changes of the machine's speed affect both.
+Each group has a member and commits every 15 seconds, and a tenth of them fall behind. Each scrape would judge all groups once more.
 """
 
 import argparse
@@ -122,7 +123,7 @@ def run_groups(applications: list[Application], groups: int) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--baseline", type=Path, required=True, help="a millrace binary without verdicts, built with the same profile")
+    parser.add_argument("--baseline", type=Path, required=True, help="a millrace binary without verdicts, such as that of commit 4689ac53, built with the same profile")
     parser.add_argument("--groups", type=int, default=10_000)
     arguments = parser.parse_args()
 

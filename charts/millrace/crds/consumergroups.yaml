@@ -82,7 +82,7 @@ spec:
                     minimum: 0
                     type: integer
                   stabilizationSeconds:
-                    description: 'Seconds for which fewer members must be sufficient before some are removed (default: 300). Without this field, the members that targetSeconds has added only for a backlog leave when it has gone.'
+                    description: 'Seconds for which fewer members must be sufficient before some are removed (default: 300). Without this field, the members that targetSeconds has added only for a backlog leave after about two minutes.'
                     format: int32
                     maximum: 86400
                     minimum: 0

@@ -69,13 +69,13 @@ spec:
                     minimum: 1
                     type: integer
                   maxPartitions:
-                    description: 'Maximum number of partitions. Without bytesInPerPartition and lagPerPartition, the topic grows when a ConsumerGroup with autoscaling.targetSeconds needs it: when producers write more than 80 % of what one member for each partition can read. Without spec.partitions, a new topic starts with this many partitions, up to 16, unless it has restoreFrom or a retention.bytes.'
+                    description: 'Maximum number of partitions. Without bytesInPerPartition and lagPerPartition, the topic grows when a ConsumerGroup with autoscaling.targetSeconds is running out of partitions: its members would be more than 80 % busy even with one partition each. Without spec.partitions, a new topic starts with this many partitions, up to 16, unless it has restoreFrom or a retention.bytes.'
                     format: int32
                     maximum: 100000
                     minimum: 1
                     type: integer
                   stabilizationSeconds:
-                    description: 'Seconds for which a limit must be exceeded before partitions are added (default: 300).'
+                    description: 'Seconds for which a limit must be exceeded before partitions are added (default: 300). With only maxPartitions, the topic waits 75 seconds longer.'
                     format: int32
                     maximum: 86400
                     minimum: 10
