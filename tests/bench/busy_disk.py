@@ -80,7 +80,7 @@ def measure_broker(client: load.Client, name: str, root: Path, job: Job, argumen
 
         def run(label: str, records: int) -> Window:
             part = dataclasses.replace(job, produce=round(records * scale))
-            window = load.measure(cluster, [], functools.partial(run_uncached, client, cluster, part))
+            window = load.measure(cluster, [], functools.partial(run_uncached, client, cluster, part), is_paced=True)
             progress(f"busy disk: {label}{name}: {load.describe(window)}")
             return window
 

@@ -147,7 +147,7 @@ class Contenders(contextlib.ExitStack):
             self.bare[name].set_samples(samples.blocks(ours.brokers[1].data, job.topic, job.codec))
         with self.bare[name].replay(job, case.partitions, seen) if seen else contextlib.nullcontext() as replay:
             run = replay or functools.partial(self.client.run, self.clusters[name], job)
-            window = load.measure(server, self.servers.values(), run, cpus or [compare.BROKER_CPU])
+            window = load.measure(server, self.servers.values(), run, cpus or [compare.BROKER_CPU], is_paced=job.rate > 0)
         progress(f"{case.title}: {label}{name}: {load.describe(window)}")
         if case.is_uncached and seen is None and window["disk_read_bytes"] < 0.9 * window["received_bytes"]:
             raise SystemExit(f"{name} has read only {window['disk_read_bytes']:,} of {window['received_bytes']:,.0f} bytes from the disk")
@@ -161,7 +161,7 @@ class Contenders(contextlib.ExitStack):
         server = self.clusters[name]
         os.sync()
         before = processes.kernel_cpu_s()
-        window = load.measure(server, self.servers.values(), functools.partial(self.client.run, server, case.job.scaled(self.arguments.scale)))
+        window = load.measure(server, self.servers.values(), functools.partial(self.client.run, server, case.job.scaled(self.arguments.scale)), is_paced=case.job.rate > 0)
         os.sync()
         window["kernel_us"] = processes.kernel_cpu_s_since(before) / window["records"] * 1e6
         progress(f"{case.title}: {name}: {load.describe(window)}; {window['kernel_us']:.2f} us in the kernel's threads")

@@ -38,7 +38,7 @@ class Client(load.Client):
         """The compilers of Kafka's JVMs finish sooner if they may also use the load's CPU."""
         cluster = self.clusters[name]
         line = f"{cluster.bootstrap} {kind} {rate * seconds} {rate} {RECORD_BYTES}"
-        window = load.measure(cluster, self.clusters.values(), lambda: self.ask(line), BOTH_CPUS if is_warming else [compare.BROKER_CPU])
+        window = load.measure(cluster, self.clusters.values(), lambda: self.ask(line), BOTH_CPUS if is_warming else [compare.BROKER_CPU], is_paced=True)
         progress(f"{KINDS[kind]}: {'warming ' if is_warming else ''}{name}: {load.describe(window)}")
         return window
 

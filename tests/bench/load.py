@@ -126,12 +126,14 @@ class Client:
             self.run(cluster, Job(topic=topic, produce=segment_bytes // 1024 * partition // PARTITIONS, partition=partition).scaled(scale))
 
 
-def measure(server: Server, others: Iterable[Server], run: Callable[[], Window], cpus: Iterable[str] = (compare.BROKER_CPU,)) -> Window:
+def measure(server: Server, others: Iterable[Server], run: Callable[[], Window], cpus: Iterable[str] = (compare.BROKER_CPU,), is_paced: bool = False) -> Window:
     """Runs one window. The server has its CPU to itself, and pays for its work until it and the disk are idle again."""
     idle = [pid for other in others if other is not server for pid in other.pids]
     processes.move(idle, [compare.IDLE_CPU])
     processes.move(server.pids, cpus)
-    processes.touch_memory(2**29)
+    # The host takes the freed pages back after two seconds, and can stop the disk for 200 ms meanwhile. That would be the p99 of syncs.
+    if not is_paced:
+        processes.touch_memory(2**29)
     compilers = processes.compiler_threads(server.pids)
     start, idle_s, read_bytes = time.monotonic(), processes.cpu_s(idle), processes.disk_read_bytes(server.pids)
     own_s, compiler_s = processes.cpu_s(server.pids), processes.threads_cpu_s(compilers)

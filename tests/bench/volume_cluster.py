@@ -80,7 +80,7 @@ def measure(client: load.Client, cluster: brokers.Cluster, case: Case, seconds: 
     with ThreadPoolExecutor() as threads:
         probed = threads.submit(probe, cluster, case.name, stop)
         try:
-            window = load.measure(cluster, [], lambda: client.run(cluster, job(case, seconds)))
+            window = load.measure(cluster, [], lambda: client.run(cluster, job(case, seconds)), is_paced=True)
         finally:
             stop.set()
         failover = threads.submit(client.run, cluster, job(case, FAILOVER_S))

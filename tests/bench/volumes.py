@@ -71,7 +71,7 @@ def measure(client: load.Client, cluster: brokers.Cluster, case: Case, seconds: 
     client.run(cluster, case.job(SETTLING_S if case.rate else 2))
 
     before = device_counters(cluster.directory)
-    window = load.measure(cluster, [], lambda: client.run(cluster, case.job(seconds)))
+    window = load.measure(cluster, [], lambda: client.run(cluster, case.job(seconds)), is_paced=case.rate > 0)
     operations, written = (now - then for now, then in zip(device_counters(cluster.directory), before, strict=True))
     client.disconnect()
     cluster.delete(case.name)
