@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -75,6 +75,7 @@ fn brokers_without_power_lose_nothing() {
         for _ in 0..2 {
             test.run_round(&plan::power_loss(&mut rng, &[1, 2, 3], true));
         }
+        assert_eq!(test.interrupted_journals, 2 * 3, "each broker uses its journal at each power loss");
 
         test.wait_recovered();
         let audit =
@@ -106,6 +107,11 @@ fn inject_faults(brokers: Host, security: Option<Security>) {
     test.finish();
 }
 
+fn has_journal(data: &Path) -> bool {
+    let mut names = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().file_name());
+    names.any(|name| name.to_string_lossy().starts_with("millrace-journal-"))
+}
+
 fn setting<T: FromStr>(name: &str) -> Option<T> {
     let value = std::env::var(format!("MILLRACE_FAULTS_{name}")).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("MILLRACE_FAULTS_{name}={value} is not a number")))
@@ -126,6 +132,8 @@ struct Test {
     cuts: Vec<(Host, Host)>,
     /// The number of acknowledged records in each partition of [`BULK`].
     bulk_records: i64,
+    /// How often a broker had a journal at a power loss.
+    interrupted_journals: usize,
 }
 
 impl Test {
@@ -183,6 +191,7 @@ impl Test {
             security,
             cuts: Vec::new(),
             bulk_records: 0,
+            interrupted_journals: 0,
         };
         test.wait_recovered();
         for id in test.brokers.ids() {
@@ -206,6 +215,8 @@ impl Test {
             println!("power loss");
             // No broker may notice that another one has ended.
             self.brokers.ids().for_each(|id| self.brokers.signal(id, Signal::STOP));
+            let directories = self.brokers.ids().map(|id| &self.brokers.cluster.broker(id).data);
+            self.interrupted_journals += directories.filter(|data| has_journal(data)).count();
         }
         round.faults.iter().for_each(|fault| println!("{fault}"));
         let begins = round.faults.iter().map(|fault| (fault.start_ms, true, fault));
