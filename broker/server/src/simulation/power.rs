@@ -1,5 +1,6 @@
 //! Scenarios in which all machines lose power at once, while clients work.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use millrace_client::config::Acks;
 use millrace_client::{
     Admin, Client, CommittedOffset, NewTopic, Producer, ProducerConfig, Record, TopicPartition,
 };
+use millrace_log::disk::Disk as _;
 use millrace_tests::bank::{BALANCES, Bank, JOURNAL};
 use millrace_tests::commits::Commits;
 use millrace_tests::delayed::{DELAYED, DelayedJobs};
@@ -16,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::checks::{Cleanup, compare_partitions, records, valid_batches};
-use super::cluster::{Cluster, Crash};
+use super::cluster::{Cluster, Crash, DATA_DIRS};
 use super::network::HostId;
 use super::seeds::simulate;
 use super::topic::{create_with, seconds, within};
@@ -55,22 +57,27 @@ async fn open_bank(cluster: &mut Cluster, admin: &Admin, settings: &[&str]) -> B
     Bank::open(|| cluster.client(), random)
 }
 
-/// Cuts the power of all machines in the middle of one broker's writes, and starts them again.
-async fn cut_power(cluster: &mut Cluster) {
+/// Cuts the power of all machines in the middle of one broker's writes, and starts them again. Returns whether it had a journal.
+async fn cut_power(cluster: &mut Cluster) -> bool {
     let (first, writes) = (cluster.random.choice(cluster.brokers()).unwrap(), cluster.random.usize(1..40));
     cluster.crash_after_writes(first, writes, seconds(1), Crash::PowerFailure).await;
     cluster.lose_power_everywhere();
+    let files = cluster.disk(first).list(Path::new(DATA_DIRS[0])).unwrap();
     for id in cluster.brokers() {
         sleep(Duration::from_millis(cluster.random.u64(..500))).await;
         cluster.start_broker(id);
     }
+    files.iter().any(|file| file.name.starts_with("millrace-journal-"))
 }
 
-async fn cut_power_repeatedly(cluster: &mut Cluster) {
+/// Returns whether a cut has interrupted a journal.
+async fn cut_power_repeatedly(cluster: &mut Cluster) -> bool {
+    let mut had_journal = false;
     for _ in 0..CUTS {
         sleep(seconds(BETWEEN_CUTS_S)).await;
-        cut_power(cluster).await;
+        had_journal |= cut_power(cluster).await;
     }
+    had_journal
 }
 
 #[test]
@@ -102,7 +109,7 @@ async fn loses_nothing(seed: u64, brokers: HostId) {
     let (count, receiver) = watch::channel(None);
     let consumer = tokio::spawn(consume(cluster.client(), vec![partition], receiver));
 
-    cut_power_repeatedly(&mut cluster).await;
+    assert!(cut_power_repeatedly(&mut cluster).await, "the load is too low for a journal");
 
     let audits = async {
         let produced = producer.await.unwrap();
