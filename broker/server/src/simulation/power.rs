@@ -57,7 +57,8 @@ async fn open_bank(cluster: &mut Cluster, admin: &Admin, settings: &[&str]) -> B
     Bank::open(|| cluster.client(), random)
 }
 
-/// Cuts the power of all machines in the middle of one broker's writes, and starts them again. Returns whether it had a journal.
+/// Cuts the power of all machines in the middle of one broker's writes, and starts them again. Returns whether that
+/// broker had a journal.
 async fn cut_power(cluster: &mut Cluster) -> bool {
     let (first, writes) = (cluster.random.choice(cluster.brokers()).unwrap(), cluster.random.usize(1..40));
     cluster.crash_after_writes(first, writes, seconds(1), Crash::PowerFailure).await;
