@@ -2,6 +2,7 @@
 //! flushed those logs, and is read only after a crash.
 
 mod format;
+mod pace;
 mod replay;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use self::format::RoundBuilder;
+pub(crate) use self::pace::Pace;
 pub(crate) use self::replay::{Unreplayed, replay};
 use crate::disk::{DiskFile, DiskSpace, OpenMode, zeros};
 use crate::error::SYNC;
@@ -152,7 +154,7 @@ impl Journal {
     /// Decides how a requested flush of `log` runs. Never blocks on the disk.
     #[must_use]
     pub fn route(&self, log: &Log, now_ms: i64) -> Route {
-        match self.new_bytes(log) {
+        match self.new_bytes(log).filter(|new| !log.pace().is_fast(new.positions.end, now_ms)) {
             Some(new) if self.demand.lock().admit(now_ms) => new.token.map_or(Route::Join, |_| Route::Round),
             _ => Route::Direct,
         }

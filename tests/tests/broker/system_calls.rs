@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
+use std::time::Duration;
 
 use millrace_protocol::ErrorCode;
 use millrace_tests::records::{batch, fetch, produce};
@@ -13,7 +14,7 @@ const BATCHES: usize = 300;
 
 /// Runs `step` for each batch. Returns how often a broker makes each call on the topic's files, the journal and the
 /// connections to `leader`, per step. `None` if it cannot be traced.
-fn calls(broker: &Millrace, leader: &Millrace, step: impl FnMut(usize)) -> Option<String> {
+fn calls(broker: &Millrace, leader: &Millrace, mut step: impl FnMut(usize)) -> Option<String> {
     if Command::new("strace").arg("-V").output().is_err() {
         paths::missing_tool("strace");
         return None;
@@ -34,7 +35,11 @@ fn calls(broker: &Millrace, leader: &Millrace, step: impl FnMut(usize)) -> Optio
         paths::report_skipped("system-calls", &strace.output());
         return None;
     }
-    (0..BATCHES).for_each(step);
+    for index in 0..BATCHES {
+        step(index);
+        // A faster partition would bypass the journal on some machines.
+        std::thread::sleep(Duration::from_millis(5));
+    }
     strace.terminate();
 
     let (files, sockets) = (format!("/{TOPIC}-0"), leader.address.to_string());

@@ -14,6 +14,7 @@ use crate::config::FlushConfig;
 use crate::error::SYNC;
 use crate::files::remove_if_exists;
 use crate::identity::sync_topic_id;
+use crate::journal::Pace;
 use crate::names::{FileKind, Stage, segment_file};
 use crate::segment::Segment;
 
@@ -26,6 +27,7 @@ pub(super) struct FlushState {
     /// Never below the recovery point. It also counts the journal.
     durable_offset: AtomicI64,
     pub(super) marker: Mutex<Marker>,
+    pub(super) pace: Mutex<Pace>,
     /// The highest recovery point that the checkpoint may have, although the log has become shorter since.
     checkpoint_max: AtomicI64,
     last_flush_ms: AtomicI64,
@@ -54,6 +56,7 @@ impl FlushState {
             recovery_point: AtomicI64::new(recovery_point),
             durable_offset: AtomicI64::new(recovery_point),
             marker: Mutex::default(),
+            pace: Mutex::default(),
             checkpoint_max: AtomicI64::new(checkpoint),
             last_flush_ms: AtomicI64::new(now_ms),
             has_new_files: AtomicBool::new(true),

@@ -8,10 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::MutexGuard;
+
 use super::{Log, Writer};
 use crate::LogError;
 use crate::disk::{Disk, OpenMode};
 use crate::files::remove_if_exists;
+use crate::journal::Pace;
 use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::segment::Segment;
 
@@ -130,6 +133,10 @@ impl Log {
     /// Whether the log still relies on the entries with this token.
     pub(crate) fn has_marker(&self, token: i64) -> bool {
         *self.flushed.marker.lock() == Marker::Durable(token)
+    }
+
+    pub(crate) fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.flushed.pace.lock()
     }
 
     /// What the journal of `data_dir` would have to copy to make all records durable. `None` if that needs a flush.

@@ -170,6 +170,25 @@ fn a_quiet_or_nearly_full_directory_has_no_journal() {
 }
 
 #[test]
+fn only_a_fast_log_syncs_its_own_file_and_only_while_it_is_fast() {
+    let (fixture, mut broker, logs) = journaled();
+    // Returns which logs have synced their own files for the last records.
+    let mut send_for_a_while = |sizes: [usize; 2]| {
+        for _ in 0..300 {
+            broker.steady_ms += 1;
+            logs.iter().zip(sizes).for_each(|(log, size)| append(log, &"x".repeat(size), 0).unwrap());
+            broker.flush(&logs).unwrap();
+        }
+        logs.each_ref().map(|log| log.recovery_point() == log.end_offset())
+    };
+    assert_eq!(send_for_a_while([16_000, 4_000]), [true, false]);
+    assert_eq!(send_for_a_while([100, 100]), [false, false]);
+
+    lose_segments(&fixture);
+    assert_eq!(values_after_start(&fixture).map(|values| values.len()), [603, 603]);
+}
+
+#[test]
 fn a_checkpoint_and_a_clean_stop_remove_the_journal() {
     let (fixture, mut broker, logs) = journaled();
     broker.checkpoint(10);
