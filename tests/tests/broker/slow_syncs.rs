@@ -19,8 +19,9 @@ fn set_sync_ms(scratch: &Path, sync_ms: u32) {
     }
 }
 
-/// Starts a new cluster with syncs of 100 ms, and kills its active controller while they take `sync_ms`.
-fn replace_the_controller(sync_ms: u32, limit: Duration) {
+/// Starts a new cluster with syncs of 100 ms, and kills its active controller while they take `sync_ms`. Returns what the
+/// brokers have logged.
+fn replace_the_controller(sync_ms: u32, limit: Duration) -> String {
     let scratch = tempfile::tempdir().unwrap();
     set_sync_ms(scratch.path(), 100);
     let mut cluster = start_preloaded(scratch.path(), "slow_syncs.c", &[]);
@@ -38,7 +39,8 @@ fn replace_the_controller(sync_ms: u32, limit: Duration) {
             && produce(&mut cluster.broker(partition.leader_id).connect(), "t", batch(&[b"x"])).error_code
                 == ErrorCode::NONE
         {
-            return println!("writes continue after {:?}", started.elapsed());
+            println!("writes continue after {:?}", started.elapsed());
+            return cluster.brokers.iter().map(|broker| broker.process.output()).collect();
         }
         assert!(started.elapsed() < limit, "no write succeeds");
         std::thread::sleep(Duration::from_millis(100));
@@ -53,6 +55,7 @@ fn a_cluster_starts_and_replaces_its_controller_with_syncs_of_100_ms() {
 mod long {
     #[test]
     fn a_controller_is_replaced_with_syncs_of_a_second() {
-        super::replace_the_controller(1000, std::time::Duration::from_secs(180));
+        let logs = super::replace_the_controller(1000, std::time::Duration::from_secs(180));
+        assert!(logs.contains("use a faster disk for metadata.log.dir"), "{logs}");
     }
 }
