@@ -92,8 +92,10 @@ def test_a_wider_copy_that_is_killed_repeats_and_loses_nothing(single):
     single.run("produce killed-expected -K :", lines)
     copy = "topics copy killed killed-wide --repartition --partitioner murmur2 --partitions 4"
 
-    for _ in range(4):
-        before, running = single.stored_bytes("killed-wide"), single.start(copy)
+    for client in [f"killed-{number}" for number in range(4)]:
+        # The quota holds each run after 2 MB. Otherwise the copy can end before it is killed.
+        single.run(f"kafka-configs --alter --entity-type clients --entity-name {client} --add-config producer_byte_rate=200000")
+        before, running = single.stored_bytes("killed-wide"), single.start(f"{copy} -X client.id={client}")
         single.wait_for_write("killed-wide", running, before + 1_500_000)
         running.kill()
     assert json.loads(single.out(f"{copy} -o json"))["records"] > 0
