@@ -320,7 +320,9 @@ fn wait_until(what: &str, process: &mut Process, mut condition: impl FnMut() -> 
 
 fn java(libs: &Path, main_class: &str) -> Command {
     let mut command = Command::new("java");
-    command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"]);
+    command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+    // Otherwise Java warns when Kafka 4.1 unmaps an index.
+    command.args(["--sun-misc-unsafe-memory-access=allow", "-cp"]);
     command.arg(libs.join("*")).arg(main_class);
     command
 }
