@@ -17,7 +17,7 @@ pub(super) struct Trend {
     pub(super) verdict: Verdict,
     /// As of the last point.
     catch_up_ms: Option<i64>,
-    /// Whether the verdict is `FallingBehind` only because the group had no members.
+    /// Whether the verdict is `FallingBehind` only because the group had no members. The third point ends that.
     pub(super) is_resuming: bool,
     /// The lowest lag so far. It is set once the group has been catching up for a period. If the lag rises again, only a lag
     /// below this value counts as progress. Otherwise a group that is overloaded by bursts would be catching up after each burst.
@@ -87,7 +87,8 @@ impl Trend {
 
     /// Adds a point once every member has committed. The lag between two commits says nothing about the trend.
     pub(super) fn add(&mut self, lag: i64, members: u32, now_ms: i64, period_ms: u32) {
-        if self.round_ms < period_ms / 3 && !self.points.is_empty() {
+        let distance_min_ms = period_ms / if self.is_resuming { 4 } else { 3 };
+        if self.round_ms < distance_min_ms && !self.points.is_empty() {
             return;
         }
         let period_ms = i64::from(period_ms);
@@ -106,8 +107,7 @@ impl Trend {
         let keeps_falling =
             self.points.len() > 1 && last_lags.chain([lag]).is_sorted_by(|earlier, later| later < earlier);
         // A single fall, or a small one in a short time, can come from the timing of the commits.
-        let is_falling =
-            peak > lag && (keeps_falling || self.is_resuming || self.verdict != Verdict::FallingBehind);
+        let is_falling = peak > lag && (keeps_falling || self.verdict != Verdict::FallingBehind);
         if is_falling && ends_in_ms(period_ms.max(now_ms - peak_ms)) <= CATCH_UP_MAX_MS {
             let is_lasting =
                 keeps_falling && self.verdict == Verdict::CatchingUp && now_ms - peak_ms >= period_ms;
@@ -120,7 +120,7 @@ impl Trend {
         } else if self.points.front().is_some_and(|(at_ms, _)| now_ms - at_ms >= period_ms) {
             self.verdict = Verdict::FallingBehind;
         }
-        self.is_resuming &= self.points.is_empty();
+        self.is_resuming &= self.points.len() < 2;
         self.points.push_back((now_ms, lag));
         self.last_round_ms = std::mem::take(&mut self.round_ms);
     }

@@ -286,8 +286,9 @@ fn run_seed(seed: u64) -> Vec<Moment> {
     run.moments
 }
 
-/// With seed 2549, a group with rare commits moves to another coordinator while it catches up.
-const RARE_SEEDS: [u64; 1] = [2549];
+/// With seed 2549, a group with rare commits moves to another coordinator while it catches up. With seed 839, members
+/// return, commit once, and hang.
+const RARE_SEEDS: [u64; 2] = [839, 2549];
 
 /// `FIRST_SEED` chooses other seeds.
 fn check_seeds(count: u64) {
