@@ -65,6 +65,8 @@ def add_partitions_in_key_order(app: Application, choices: random.Random) -> Non
             app.wait_until_processed(older, *consumers)
         grow(app, "orders", count)
     newer = app.write("orders", producers=["java"])
+    # By default, a running consumer looks for new partitions only every five minutes.
+    redeploy(app, *consumers)
     app.wait_until_processed(newer, *consumers)
     for name in consumers:
         assert not app.ledger.keys_out_of_order(name, older | newer), name
