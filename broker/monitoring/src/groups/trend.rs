@@ -17,7 +17,7 @@ pub(super) struct Trend {
     pub(super) verdict: Verdict,
     /// As of the last point.
     catch_up_ms: Option<i64>,
-    /// Whether the verdict is `FallingBehind` only because the group had no members. The third point ends that.
+    /// Whether the verdict is `FallingBehind` only because the group had no members, and has too few points since their return.
     pub(super) is_resuming: bool,
     /// The lowest lag so far. It is set once the group has been catching up for a period. If the lag rises again, only a lag
     /// below this value counts as progress. Otherwise a group that is overloaded by bursts would be catching up after each burst.
@@ -87,6 +87,7 @@ impl Trend {
 
     /// Adds a point once every member has committed. The lag between two commits says nothing about the trend.
     pub(super) fn add(&mut self, lag: i64, members: u32, now_ms: i64, period_ms: u32) {
+        // A group that has returned needs three points, and should have its verdict within one period.
         let distance_min_ms = period_ms / if self.is_resuming { 4 } else { 3 };
         if self.round_ms < distance_min_ms && !self.points.is_empty() {
             return;
