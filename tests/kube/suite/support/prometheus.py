@@ -52,16 +52,20 @@ def sanitised(label):
 def targets(shell, monitor):
     """The scrape targets of a monitor. Debian's Prometheus has no Kubernetes service discovery."""
     selector = ",".join(f"{name} in ({value})" for name, value in monitor.labels.items())
+
+    def with_address():
+        listed = json.loads(shell.run(f"kubectl get pods --all-namespaces --selector '{selector}' -o json"))["items"]
+        return [pod for pod in listed if "podIP" in pod["status"]]
+
     found = []
-    listed = json.loads(shell.run(f"kubectl get pods --all-namespaces --selector '{selector}' -o json"))["items"]
-    for pod in (pod for pod in listed if "podIP" in pod["status"]):
+    # The only pod may just be replaced.
+    for pod in until(f"{selector} selects a pod", with_address):
         ports = [one for container in pod["spec"]["containers"] for one in container.get("ports", [])]
         number = next(one["containerPort"] for one in ports if one["name"] == monitor.port)
         place = {"namespace": pod["metadata"]["namespace"], "pod": pod["metadata"]["name"]}
         own = {f"label_{sanitised(name)}": value for name, value in pod["metadata"].get("labels", {}).items()}
         place |= {target: own[source] for target, source in monitor.carried.items() if source in own}
         found.append({"targets": [f"{pod['status']['podIP']}:{number}"], "labels": discovered(place)})
-    assert found, f"no pod is selected by {selector}"
     return found
 
 
