@@ -82,7 +82,7 @@ def test_a_namespace_keeps_the_topic_that_it_has_retained(kafka, operator, shell
             namespace.wait_condition("user app", "Ready", "False", "NotAllowed")
             namespace.kubectl(f"delete {' '.join(both)} --timeout=30s")
 
-        shop.apply(manifests + topic("brief", clusterRef=main))
+        shop.apply(manifests + topic("brief", clusterRef=main, deletionPolicy="Delete"))
         shop.wait_ready(*both, "topic/brief", deadline_s=120)
         shop.kubectl(f"delete {' '.join(both)} topic/brief --timeout=30s")
         assert list(kafka.get("configmap main-topic-creators")["data"].values()) == [shop.name]
