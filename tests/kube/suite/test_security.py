@@ -382,5 +382,5 @@ def test_a_cluster_of_the_last_release_is_secured_under_load(own, operator, shel
     assert kafka.condition("brokercluster main", "Secured")["reason"] == "LoginRequired"
     for pod in kafka.all("pods"):
         own.refused(f"{pod['status']['podIP']}:9092", {}, "kafka-topics --list", "refused")
-    kafka.apply(topic("orders", partitions=4))
+    kafka.apply(topic("orders", partitions=4, allowReordering=True))
     kafka.wait_for("topic orders", "has grown", lambda one: one["status"]["partitions"] == 4)
