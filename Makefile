@@ -157,7 +157,9 @@ part-kube-ci:
 part-kube:
 	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS)
 part-kube-long:
-	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS) -m long
+	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS) -m 'long and not alone'
+part-kube-alone:
+	$(PYTEST) $(KUBE) -m alone
 # The Kubernetes tests have packed the image, and need the same privileges.
 part-container part-container-ci:
 	if [ "$$(id -u)" = 0 ] && [ ! -e "$(LEFT_OUT)/kubernetes" ]; then MILLRACE_BIN=$$(tests/bin/programs) tests/container/run $(if $(filter %-ci,$@),--short); \
@@ -175,7 +177,7 @@ test-all test-long test-rust test-clients test-kube test-frameworks test-migrati
 
 test-all: setup build ## run all tests that this machine supports; on the same commit, continue after the parts that have passed
 	@rm -rf target/tests-passed/uncommitted; [ -d $(PASSED) ] || rm -rf "$(LEFT_OUT)"
-	@$(call run-parts,$(addprefix $(PASSED)/,doctests rust clients kube container rust-long clients-long kube-long))
+	@$(call run-parts,$(addprefix $(PASSED)/,doctests rust clients kube container rust-long clients-long kube-long kube-alone))
 
 test-ci: setup ## run the tests that CI adds to `make test`
 	@rm -rf "$(LEFT_OUT)"
@@ -183,7 +185,7 @@ test-ci: setup ## run the tests that CI adds to `make test`
 test-rest: test-ci
 
 test-long: setup build ## run the long tests
-	@$(call run-parts,part-rust-long part-clients-long part-kube-long)
+	@$(call run-parts,part-rust-long part-clients-long part-kube-long part-kube-alone)
 
 test-rust: setup build ## run all Rust tests
 	@$(call run-parts,part-doctests part-rust part-rust-long)
@@ -203,7 +205,7 @@ test-migration: setup broker ## move clusters of Kafka to Millrace and back whil
 		$(PYTEST) --timeout=0 -m '' -s -v tests/python/migration
 
 test-kube: setup build ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
-	@$(call run-parts,part-kube part-kube-long)
+	@$(call run-parts,part-kube part-kube-long part-kube-alone)
 
 test-container: image ## run the container, Compose and Testcontainers on private engines of Docker and Podman (as root)
 	MILLRACE_BIN=$(CURDIR)/$(BIN) tests/container/run

@@ -99,6 +99,7 @@ def user(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_the_demo_shows_throughput_and_lag(local_node, user):
     # The other tests of the demo use Helm 3.
     (user.programs / "helm").symlink_to(CACHE / "helm-4/bin/helm")

@@ -166,6 +166,7 @@ def test_a_thousand_topics_can_be_deleted(kafka):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_thousand_groups(kafka, operator, audit):
     """Neither the requests to the brokers nor the refreshes of statuses grow with the number of groups."""
     kafka.apply(topic("read", partitions=1))

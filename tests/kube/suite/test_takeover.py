@@ -112,6 +112,7 @@ def test_one_node_is_taken_over_while_a_client_works(operator: Namespace, namesp
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_secured_cluster_is_taken_over_although_the_operator_is_killed_in_each_phase(operator, namespace, local_node, clients):
     it = Takeover(operator, namespace, [("nodes", ["controller", "broker"], 3)], secured=True)
     kafka, strimzi = it.kafka, it.strimzi
