@@ -121,6 +121,7 @@ class Cluster(contextlib.ExitStack):
         options += ["--partitions", str(partitions), "--replication-factor", str(len(self.brokers))]
         compare.tool("kafka-topics", "--bootstrap-server", self.bootstrap, "--topic", topic, "--create", *options)
         self.wait_in_sync(topic)
+        self.wait_for_logs(topic, partitions)
 
     def skip_internal_syncs(self) -> None:
         """For benchmarks of commits, transactions and queues."""

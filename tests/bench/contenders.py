@@ -213,7 +213,6 @@ class Contenders(contextlib.ExitStack):
             processes.reset_highest_resident(cluster.pids)
             if case.job.topic == "wide":
                 cluster.create("wide", case.partitions)
-                cluster.wait_for_logs("wide", case.partitions)
                 processes.settle(cluster.pids, 0, 30)
             if cluster.is_kafka:
                 if case.job.topic == "stored" and not case.is_uncached:

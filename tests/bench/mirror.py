@@ -74,7 +74,6 @@ class Copier(contextlib.ExitStack):
             )
             self.broker_pids = self.source.pids + self.target.pids
             self.source.create(self.topic, partitions)
-            self.source.wait_for_logs(self.topic, partitions)
             self.push(stack.pop_all())
 
     def argv(self) -> list[object]:

@@ -69,7 +69,6 @@ def probe(cluster: brokers.Cluster, topic: str, stop: threading.Event) -> Window
 def measure(client: load.Client, cluster: brokers.Cluster, case: Case, seconds: float) -> Window:
     cluster.create(wire.TOPIC.decode(), 1)
     cluster.create(case.name, case.partitions)
-    cluster.wait_for_logs(case.name, case.partitions)
     client.run(cluster, job(case, 1))
     os.sync()
     processes.move(cluster.pids, compare.CPUS)

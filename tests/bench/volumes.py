@@ -64,7 +64,6 @@ def device_counters(root: Path) -> tuple[int, int]:
 
 def measure(client: load.Client, cluster: brokers.Cluster, case: Case, seconds: float) -> Window:
     cluster.create(case.name, case.partitions)
-    cluster.wait_for_logs(case.name, case.partitions)
     # The files of the new topic would be written during the window.
     client.run(cluster, case.job(1))
     os.sync()
@@ -89,7 +88,6 @@ def measure_on_volume(client: load.Client, name: str, cases: list[Case], seconds
         if cluster.is_kafka:
             # Many small requests, so that the JVM compiles their path.
             cluster.create("warm", 12)
-            cluster.wait_for_logs("warm", 12)
             processes.move(cluster.pids, compare.CPUS)
             job = Job(topic="warm", produce=200_000, size=RECORD_BYTES, is_keyed=True, settings={"batch.size": "1000"})
             load.warm(name, lambda: client.run(cluster, job)["seconds"], 5, 30)
